@@ -59,7 +59,8 @@ fn split_port(address: &str) -> Option<(&str, u16)> {
 pub fn normalize(url: &str) -> Result<String, &'static str> {
     let socket = || url.split_once(':').filter(|_| Url::of(url).is_unix);
     let (scheme, rest) = url.split_once("://").or_else(socket).ok_or("a URL must look like http://HOST:PORT")?;
-    let (scheme, rest) = (scheme.to_ascii_lowercase(), rest.strip_suffix('/').unwrap_or(rest));
+    let scheme = scheme.to_ascii_lowercase();
+    let rest = rest.strip_suffix('/').unwrap_or(rest);
     match (scheme.starts_with("unix"), rest.rsplit_once(':')) {
         _ if !is_scheme(&scheme) => Err("URL scheme must be http, https, unix, or unixs"),
         (true, _) if rest.is_empty() => Err("the path of the socket is missing"),

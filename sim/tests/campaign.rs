@@ -20,7 +20,8 @@ fn the_job_runs_every_seed_once_and_merges() {
         text.split("\n---\n").map(|document| serde_saphyr::from_str(document).expect("YAML")).collect();
     let [job, claim] = &documents[..] else { panic!("a job and a claim") };
     let spec = &job["spec"];
-    let (pod, container) = (&spec["template"]["spec"], &spec["template"]["spec"]["containers"][0]);
+    let pod = &spec["template"]["spec"];
+    let container = &spec["template"]["spec"]["containers"][0];
     let told = |name: &str| {
         let list = container["env"].as_array().expect("a list").iter();
         let mut text = list.filter(|entry| entry["name"] == name).map(|entry| entry["value"].as_str().expect("text"));

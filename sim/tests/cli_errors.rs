@@ -139,7 +139,8 @@ fn a_campaign_that_is_interrupted_tells_what_it_has_found() {
     let killed = Command::new("sh").args(["-c", &format!("kill -INT {}", campaign.id())]).status().unwrap();
     assert!(killed.success());
     let Output { status, stdout, stderr } = campaign.wait_with_output().unwrap();
-    let (told, noted) = (String::from_utf8(stdout).unwrap(), String::from_utf8(stderr).unwrap());
+    let told = String::from_utf8(stdout).unwrap();
+    let noted = String::from_utf8(stderr).unwrap();
     assert!(status.code() == Some(1) && told.contains("\n  first: cargo sim run "), "{told}");
     assert!(noted.contains("interrupted: showing the results of "), "{noted}");
     let (code, said) = folder.sim("merge @/f/results.ndjson");

@@ -95,7 +95,8 @@ fn waiting_for_a_cpu_is_not_a_hang_but_an_endless_loop_is() {
     };
     let work = |job: &u64| while *job == 0 || cpu_time().is_some_and(|used| used < Duration::from_millis(100)) {};
     // On up to four cores, these jobs together take longer than the timeout.
-    let (limits, mut killed) = (Limits { jobs: 48, wall: Duration::from_secs(1) }, Vec::new());
+    let limits = Limits { jobs: 48, wall: Duration::from_secs(1) };
+    let mut killed = Vec::new();
     run_all(0..48, limits, work, |job, finished: Finished<()>| killed.extend(finished.result.err().map(|_| job)));
     assert_eq!(killed, [0]);
 }

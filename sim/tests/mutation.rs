@@ -220,7 +220,8 @@ fn mutant_cases() -> Vec<MutationCase> {
         for (number, test) in (0..).zip(info.scenarios) {
             if is_due(row + number) || number == 0 && info.gate.is_none() {
                 let ScenarioTest { scenario, check, seed, controls, cell, .. } = test.clone();
-                let (change, seeds) = (Mutant(info.name), seed..seed + 1);
+                let change = Mutant(info.name);
+                let seeds = seed..seed + 1;
                 cases.push(MutationCase { scenario, change, check, seeds, controls, cell });
             }
         }
@@ -233,7 +234,8 @@ fn every_scenario_fails_when_its_mechanism_is_off() {
     let mutant_cases = mutant_cases();
     let due = (0..).zip(CASES).filter_map(|(number, case)| is_due(number).then_some(case));
     let cases: Vec<&MutationCase> = due.chain(&mutant_cases).collect();
-    let (next, controls) = (AtomicUsize::new(0), Mutex::new(BTreeSet::new()));
+    let next = AtomicUsize::new(0);
+    let controls = Mutex::new(BTreeSet::new());
     // Most cases need only one run, so several cases execute in parallel.
     let work = || {
         while let Some(case) = cases.get(next.fetch_add(1, Ordering::Relaxed)) {
@@ -303,7 +305,8 @@ fn failed_checks(case: &MutationCase, scenario: &str, seeds: &Range<u64>) -> BTr
             }
         }
     }
-    let (code, errors) = (output.status.code(), String::from_utf8_lossy(&output.stderr));
+    let code = output.status.code();
+    let errors = String::from_utf8_lossy(&output.stderr);
     assert_eq!(code, Some(i32::from(!failed.is_empty())), "{}: {failed:?}\n{errors}", case.scenario);
     failed
 }

@@ -97,7 +97,8 @@ fn play(server: &Path, stories: &[&Story], jobs: &str) -> Vec<Value> {
 
 /// What is wrong with it.
 fn wrong(story: &Story, pair: &Value) -> Vec<String> {
-    let (report, skipped) = (&pair["real"]["report"], pair["real"]["skipped"].as_array().expect("a list"));
+    let report = &pair["real"]["report"];
+    let skipped = pair["real"]["skipped"].as_array().expect("a list");
     let mut wrong = Vec::new();
     let mut claim = |holds: bool, what: String| wrong.extend((!holds).then(|| format!("{}: {what}", story.name)));
     claim(report["verdict"]["kind"] == "pass", format!("{:#}", report["verdict"]));
@@ -137,7 +138,8 @@ fn contains(program: &Path, text: &str) -> bool {
 
 #[test]
 fn the_points_of_the_code_are_compiled_to_nothing_in_the_server() {
-    let (server, simulator) = (server(), Path::new(env!("CARGO_BIN_EXE_sim")));
+    let server = server();
+    let simulator = Path::new(env!("CARGO_BIN_EXE_sim"));
     for (name, _) in evenkeel::member::failpoints::POINTS {
         assert!(contains(simulator, name), "{name} would not be found in a program that has it");
         assert!(

@@ -36,7 +36,8 @@ fn changed(folder: &Path, line: &str) -> String {
 
 /// Returns the shrunk repro file of a mutant that everything-at-once detects.
 fn shrunk(folder: &Path, bug: &str) -> PathBuf {
-    let (from, repro) = (changed(folder, &format!("mutants = [\"{bug}\"]")), folder.join("repro.toml"));
+    let from = changed(folder, &format!("mutants = [\"{bug}\"]"));
+    let repro = folder.join("repro.toml");
     let to = repro.to_str().expect("a plain path");
     // Shrinking normally takes a few seconds. The limit must not cut it short on a busy machine.
     let output = sim(&["shrink", &from, "--seed", "1", "--out", to, "--seconds", "600"]);
@@ -163,8 +164,10 @@ fn a_shrunk_failure_is_small_the_same_and_replays_to_the_last_event() {
 #[test]
 fn the_page_of_a_repro_has_its_nearest_passing_run_and_how_likely_the_failure_was() {
     let folder = tempfile::tempdir().expect("a temporary directory");
-    let (repro, page) = (scenarios().join("regressions/watch-time-travel.toml"), folder.path().join("page.html"));
-    let (repro, to) = (repro.to_str().expect("a plain path"), page.to_str().expect("a plain path"));
+    let repro = scenarios().join("regressions/watch-time-travel.toml");
+    let page = folder.path().join("page.html");
+    let repro = repro.to_str().expect("a plain path");
+    let to = page.to_str().expect("a plain path");
     let output = sim(&["replay", repro, "--report", to, "--report-seconds", "10"]);
     assert_eq!(output.status.code(), Some(0), "{}", told(&output));
 

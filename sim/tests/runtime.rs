@@ -63,7 +63,9 @@ fn a_salt_reorders_maps_and_leaves_the_runs_own_randomness_alone() {
         let options = RuntimeOptions { seed: 5, limit: Duration::from_secs(1) };
         run_salted(options, salt, || async { (keys_of_a_map(), madsim::rand::random::<u64>()) })
     };
-    let (plain, salted, other) = (look(0), look(7), look(8));
+    let plain = look(0);
+    let salted = look(7);
+    let other = look(8);
     assert_eq!(look(7), salted);
     assert_ne!(salted.0, plain.0);
     assert_ne!(salted.0, other.0);
@@ -84,7 +86,8 @@ fn a_sync_takes_simulated_time_and_a_crash_ends_it() {
     simulate(1, || async {
         let disk = SimDisk::new("n1", &draws(), Pace::of_syncs(MS * 10..MS * 10));
         let mount = disk.mount();
-        let (file, time) = (mount.open("f", OpenMode::Create).await.unwrap(), SimTime::current());
+        let file = mount.open("f", OpenMode::Create).await.unwrap();
+        let time = SimTime::current();
         mount.sync_dir("").await.unwrap();
         let start = time.now();
         file.write_at_and_sync(0, Bytes::from_static(b"hello")).await.unwrap();
@@ -135,15 +138,18 @@ fn messages_arrive_in_order_with_their_latency_and_not_at_dead_processes() {
             }
         };
         let net = SimNet::start(&draws(), quality, Box::new(tap));
-        let (n1, n2) = (NodeId(1), NodeId(2));
+        let n1 = NodeId(1);
+        let n2 = NodeId(2);
         net.add(n1, "n1");
         net.add(n2, "n2");
-        let (sender, receiver) = (net.plug(n1), net.plug(n2));
+        let sender = net.plug(n1);
+        let receiver = net.plug(n2);
         let (inbox, mut mail) = evenkeel::env::queue::queue(evenkeel::env::queue::Limits { items: 8, bytes: 1 << 20 });
         receiver.start(n2, 1, inbox);
         sender.send(n2, MessageKind::Append, Bytes::from_static(b"to a stranger"));
         sender.set_peers(vec![Peer { id: n2, urls: Vec::new() }]);
-        let (time, mut last) = (SimTime::current(), Duration::ZERO);
+        let time = SimTime::current();
+        let mut last = Duration::ZERO;
         for n in 0..5u8 {
             sender.send(n2, MessageKind::Append, Bytes::copy_from_slice(&[n]));
             time.sleep(MS / 10).await;
@@ -175,12 +181,14 @@ fn messages_arrive_in_order_with_their_latency_and_not_at_dead_processes() {
 #[test]
 fn a_clock_bends_sleeps_also_those_under_way() {
     simulate(1, || async {
-        let (clock, time) = (SimClock::new(0), SimTime::current());
+        let clock = SimClock::new(0);
+        let time = SimTime::current();
         clock.set_drift(-500_000);
         let start = time.now();
         clock.sleep(MS * 10).await;
         assert_eq!((time.now() - start).as_millis(), 20);
-        let (start, sleep) = (time.now(), tokio::spawn(clock.sleep(MS * 100)));
+        let start = time.now();
+        let sleep = tokio::spawn(clock.sleep(MS * 100));
         time.sleep(MS * 100).await;
         clock.set_drift(0);
         sleep.await.unwrap();
@@ -274,7 +282,8 @@ fn a_killed_process_closes_and_a_machine_without_power_is_silent_until_it_is_bac
 fn a_throttled_connection_takes_time_by_size_until_the_fault_ends() {
     simulate(1, || async {
         let (net, mut client, mut member) = connected().await;
-        let (time, mut read) = (SimTime::current(), vec![0; 50_000]);
+        let time = SimTime::current();
+        let mut read = vec![0; 50_000];
         net.streams().start_fault(MEMBER, ClientFault::Throttle(Side::Client, 10_000));
         let start = time.now();
         client.write_all(&[7; 100_000]).await.unwrap();
@@ -291,7 +300,8 @@ fn a_throttled_connection_takes_time_by_size_until_the_fault_ends() {
 fn a_cut_link_holds_back_only_the_clients_that_are_located_behind_it() {
     use evenkeel_sim::env::net::{Effect, Kinds, Rule};
     simulate(1, || async {
-        let (net, beside) = (SimNet::start(&draws(), Quality::default(), Box::new(|_| {})), NodeId(2));
+        let net = SimNet::start(&draws(), Quality::default(), Box::new(|_| {}));
+        let beside = NodeId(2);
         net.add(MEMBER, "n1");
         net.add(beside, "n2");
         let mut port = net.plug(MEMBER).listen(URL).unwrap();

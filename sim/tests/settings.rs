@@ -72,7 +72,9 @@ const AGENT: Fixed = &[
 
 /// Returns the value of each field. The fields of a nested struct have names such as `limits.inbox`.
 fn fields(settings: &impl Debug) -> BTreeMap<String, String> {
-    let (mut fields, mut outer, mut current) = (BTreeMap::<String, String>::new(), String::new(), String::new());
+    let mut fields = BTreeMap::<String, String>::new();
+    let mut outer = String::new();
+    let mut current = String::new();
     for line in format!("{settings:#?}").lines().skip(1) {
         let depth = (line.len() - line.trim_start().len()) / 4;
         match (depth, line.trim().split_once(": ")) {

@@ -16,7 +16,8 @@ impl Client {
     /// The future is safe to cancel: the caller then leaves the queue. If you gave a lease and the call fails with
     /// [`Error::InDoubt`](crate::Error::InDoubt), revoke the lease.
     pub async fn lock(&self, name: impl Into<Vec<u8>>, options: Option<LockOptions>) -> Result<LockResponse> {
-        let (name, lease) = (bytes(name), options.unwrap_or_default().request.lease);
+        let name = bytes(name);
+        let lease = options.unwrap_or_default().request.lease;
         let session = if lease == 0 { Some(self.session(DEFAULT_TTL_SECONDS).await?) } else { None };
         let queues = self.queues();
         let (place, header) = match &session {

@@ -56,7 +56,8 @@ impl Client {
         endpoints: S,
         options: Option<ConnectOptions>,
     ) -> Result<Client> {
-        let (endpoints, options) = (texts(endpoints.as_ref()), options.unwrap_or_default());
+        let endpoints = texts(endpoints.as_ref());
+        let options = options.unwrap_or_default();
         if endpoints.is_empty() {
             return Err(Error::invalid("no endpoints are given"));
         }

@@ -47,8 +47,11 @@ impl Client {
             // If the response took half of the TTL or more, too little time remains for the next renewal, so renew
             // again.
             if self.channel.balancer.clock.now() < term.from + term.ttl / 2 {
-                let (lost, term) = (Arc::new(SetOnce::new()), Arc::new(Mutex::new(term)));
-                let (client, tell, kept) = (self.clone(), lost.clone(), term.clone());
+                let lost = Arc::new(SetOnce::new());
+                let term = Arc::new(Mutex::new(term));
+                let client = self.clone();
+                let tell = lost.clone();
+                let kept = term.clone();
                 let task = tokio::spawn(async move { _ = tell.set(keep(&client, lease, &kept).await) });
                 return Ok(Session { client: self.clone(), lease, lost, term, task });
             }
@@ -131,7 +134,8 @@ fn too_late() -> Error {
 async fn keep(client: &Client, lease: i64, term: &Mutex<LeasePeriod>) -> Error {
     loop {
         let LeasePeriod { from, ttl } = *locked(term);
-        let (first, step) = (from + ttl / RENEWALS, (ttl - ttl / RENEWALS) / ATTEMPTS);
+        let first = from + ttl / RENEWALS;
+        let step = (ttl - ttl / RENEWALS) / ATTEMPTS;
         let renewals = select_all((0..ATTEMPTS).map(|rank| Box::pin(renew(client, lease, first + step * rank))));
         tokio::select! {
             biased;

@@ -46,7 +46,8 @@ pub(super) fn spawn(balancer: &Arc<Balancer>, number: u64, url: String) {
 async fn run(mut dial: Dial, url: String, options: Arc<ConnectOptions>, clock: Clock, is_pinned: bool) {
     let greeted = greet(&url, &options, clock, None).await;
     let Ok(mut driver) = greeted.map_err(|error| dial.trouble = error.to_string()) else { return };
-    let (link, lasted_at) = (driver.link.clone(), clock.after(options.backoff.1));
+    let link = driver.link.clone();
+    let lasted_at = clock.after(options.backoff.1);
     if link.health().is_none()
         || !dial.balancer.upgrade().is_some_and(|balancer| balancer.connected(dial.number, &link))
     {
@@ -115,7 +116,8 @@ async fn handshake(
 
 /// Runs health checks on the connection. Returns when the client has been dropped.
 async fn monitor_health(balancer: &Weak<Balancer>, link: &Arc<Link>) {
-    let (mut failures, mut refuses_since) = (0u32, None);
+    let mut failures = 0u32;
+    let mut refuses_since = None;
     loop {
         while link.health() == Some(Health::Healthy) {
             tokio::select! {

@@ -147,9 +147,11 @@ impl Drop for StreamPermit {
 /// Assigns a call to a connection, and starts its dial if it is new.
 fn assign(main: &Arc<Link>, lane: Lane) -> Result<StreamPermit> {
     // One stream stays free for health checks.
-    let (calls_max, now) = (main.streams_max().saturating_sub(1).max(1), main.clock.now());
+    let calls_max = main.streams_max().saturating_sub(1).max(1);
+    let now = main.clock.now();
     let mut pool = locked(&main.pool);
-    let (group, mut dial) = (pool.group_of(lane), None);
+    let group = pool.group_of(lane);
+    let mut dial = None;
     if let Group::Common(class) = group {
         pool.set_backlogs_aside(class, now);
     }
@@ -187,7 +189,8 @@ fn assign(main: &Arc<Link>, lane: Lane) -> Result<StreamPermit> {
 pub(crate) async fn connect(main: &Arc<Link>, lane: Lane, deadline: Duration) -> Result<(Arc<Link>, StreamPermit)> {
     let permit = assign(main, lane)?;
     let find = || locked(&main.pool).slots.get(&permit.slot).map(|slot| (slot.link.clone(), slot.dialing.clone()));
-    let (mut found, mut health) = (find(), Health::Suspect);
+    let mut found = find();
+    let mut health = Health::Suspect;
     if let Some((None, dialing)) = &mut found {
         tokio::select! {
             biased;

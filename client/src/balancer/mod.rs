@@ -229,7 +229,8 @@ impl Round {
 
     /// Returns the dials to start now, beginning with the next endpoint in round-robin order.
     fn due(&mut self, clock: Clock) -> Vec<(u64, String)> {
-        let (count, mut dials) = (self.endpoints.len(), Vec::new());
+        let count = self.endpoints.len();
+        let mut dials = Vec::new();
         for step in 0..count {
             let endpoint = &mut self.endpoints[(self.turn + step) % count];
             if endpoint.dial.is_none() && endpoint.rests_until <= clock.now() {

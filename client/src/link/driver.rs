@@ -41,7 +41,8 @@ pub(crate) struct Driver {
 
 impl Driver {
     pub fn new(link: Link, io: Box<dyn Duplex>) -> Driver {
-        let (timer, (input, output)) = (link.clock.timer(NEVER), Default::default());
+        let timer = link.clock.timer(NEVER);
+        let (input, output) = Default::default();
         Driver {
             link: Arc::new(link),
             io,
@@ -103,7 +104,8 @@ impl Driver {
                 let most = if self.link.main.is_some() { LANE_READ_BYTES } else { READ_BYTES.1 };
                 self.read_bytes = most.min(2 * self.read_bytes);
             }
-            let (now, mut state) = (self.link.clock.now(), self.link.state());
+            let now = self.link.clock.now();
+            let mut state = self.link.state();
             while let Some(event) = state.core.receive(&mut self.input, now).map_err(broken)? {
                 state.take(event);
             }
@@ -144,7 +146,8 @@ impl Driver {
     /// Handles timeouts and resets the timer. Returns true if the timer fired.
     fn keep_time(&mut self, cx: &mut Context<'_>) -> io::Result<bool> {
         let has_rung = Pin::new(&mut self.timer).poll(cx).is_ready();
-        let (mut state, mut health) = (self.link.state(), Health::Healthy);
+        let mut state = self.link.state();
+        let mut health = Health::Healthy;
         if has_rung {
             let now = self.link.clock.now();
             health = state.ring(now);

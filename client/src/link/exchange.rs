@@ -148,8 +148,10 @@ impl Exchange {
     }
 
     fn open(link: &Arc<Link>, attempt: &Attempt<'_>, _permit: Option<StreamPermit>) -> Result<Exchange> {
-        let (&Attempt { call, shape, token, deadline, is_balanced }, options) = (attempt, &link.options);
-        let (now, is_unary) = (link.clock.now(), matches!(shape, Shape::Unary(_)));
+        let &Attempt { call, shape, token, deadline, is_balanced } = attempt;
+        let options = &link.options;
+        let now = link.clock.now();
+        let is_unary = matches!(shape, Shape::Unary(_));
         if deadline <= now {
             return Err(Error::Unavailable(Status::deadline_exceeded("no time was left to ask")));
         }
@@ -230,7 +232,9 @@ impl Exchange {
 
     fn poll_read(&mut self, cx: &mut Context<'_>, len: usize) -> Poll<Result<Option<Bytes>>> {
         let Sender { link, stream } = &self.sender;
-        let (mut state, wanted, is_large) = (link.state(), len + self.ahead_bytes, self.ahead_bytes < len);
+        let mut state = link.state();
+        let wanted = len + self.ahead_bytes;
+        let is_large = self.ahead_bytes < len;
         if self.window_bytes < wanted - self.ahead_bytes / 2 {
             state.core.grant(*stream, wanted - std::mem::replace(&mut self.window_bytes, wanted));
             state.flush();

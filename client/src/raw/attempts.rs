@@ -30,7 +30,8 @@ impl Channel {
     ) -> BoxFuture<'a, Result<(Receiver, Bytes)>> {
         Box::pin(async move {
             let deadline = self.balancer.clock.after(call.timeout.unwrap_or(self.balancer.options.timeout));
-            let (mut logins, mut is_in_doubt) = (0, false);
+            let mut logins = 0;
+            let mut is_in_doubt = false;
             let error = loop {
                 let token: Arc<str> = match self.token(deadline).await {
                     Ok(token) => token,
@@ -62,11 +63,14 @@ impl Channel {
         is_in_doubt: &mut bool,
     ) -> Result<(Exchange, Bytes)> {
         let balancer = &self.balancer;
-        let (clock, options, is_balanced) = (balancer.clock, &balancer.options, !balancer.is_pinned);
+        let clock = balancer.clock;
+        let options = &balancer.options;
+        let is_balanced = !balancer.is_pinned;
         let attempt = Attempt { call, shape, token, deadline, is_balanced };
         let choosy_until = clock.after(options.check_timeout.saturating_mul(AVOID_SILENT_FACTOR));
         let waits = is_balanced && call.attempts_max.is_none();
-        let (mut wish, mut failures) = (if waits { PickPolicy::Best } else { PickPolicy::Now }, 0u32);
+        let mut wish = if waits { PickPolicy::Best } else { PickPolicy::Now };
+        let mut failures = 0u32;
         loop {
             let link = balancer.pick(wish, deadline).await?;
             let error = match Exchange::begin(&link, &attempt).await {

@@ -60,12 +60,14 @@ impl Channel {
             let (outcome, is_ours) = {
                 let mut under_way = locked(&self.login.under_way);
                 let theirs = under_way.upgrade().filter(|outcome| !outcome.initialized());
-                let (is_ours, outcome) = (theirs.is_none(), theirs.unwrap_or_default());
+                let is_ours = theirs.is_none();
+                let outcome = theirs.unwrap_or_default();
                 *under_way = Arc::downgrade(&outcome);
                 (outcome, is_ours)
             };
             if is_ours {
-                let (channel, outcome) = (self.clone(), outcome.clone());
+                let channel = self.clone();
+                let outcome = outcome.clone();
                 let deadline = deadline.min(self.balancer.clock.after(LOGIN_TIME_MAX));
                 tokio::spawn(async move { _ = outcome.set(channel.log_in(deadline).await) });
             }

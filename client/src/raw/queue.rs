@@ -165,7 +165,8 @@ impl<S: Store> Queues<S> {
         let turn = Turn::take(turns, &place.key).await;
         let known = self.store.range(one(&place.key)).await?.kvs.pop();
         let value = value.or_else(|| Some(known.as_ref()?.value.clone())).unwrap_or_default();
-        let ((report, entered), (keep, kept)) = (oneshot::channel(), oneshot::channel());
+        let (report, entered) = oneshot::channel();
+        let (keep, kept) = oneshot::channel();
         let queues = self.clone();
         // A separate task does the write, so that cleanup still runs if the caller's future is dropped.
         tokio::spawn(async move {
@@ -205,7 +206,8 @@ impl<S: Store> Queues<S> {
     /// Deletes the key if it was created at `rev`. Without `rev`, deletes the key that exists when the call starts.
     pub async fn release(&self, key: &Bytes, rev: Option<i64>) -> Result<Option<pb::ResponseHeader>> {
         let mut response = self.store.range(one(key)).await?;
-        let (mut known, mut header) = (response.kvs.pop(), response.header);
+        let mut known = response.kvs.pop();
+        let mut header = response.header;
         let rev = rev.or(known.as_ref().map(|known| known.create_revision));
         for _ in 0..RACES_MAX {
             let Some(ours) = known.filter(|known| Some(known.create_revision) == rev) else { return Ok(header) };
@@ -342,7 +344,8 @@ fn predecessor(place: &LeaderKey) -> pb::RangeRequest {
 }
 
 fn equals(key: &Bytes, target: CompareTarget, value: TargetUnion) -> pb::Compare {
-    let (result, target) = (CompareResult::Equal.into(), target.into());
+    let result = CompareResult::Equal.into();
+    let target = target.into();
     pb::Compare { key: key.clone(), result, target, target_union: Some(value), ..Default::default() }
 }
 

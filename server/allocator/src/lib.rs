@@ -202,7 +202,8 @@ mod tests {
     #[test]
     fn a_block_freed_through_a_narrow_pointer_is_reused_in_full() {
         recycle();
-        let (byte, full) = (Layout::new::<u8>(), Layout::new::<[u8; STEP_BYTES]>());
+        let byte = Layout::new::<u8>();
+        let full = Layout::new::<[u8; STEP_BYTES]>();
         // SAFETY: each block is accessed only within its layout, and only until it is freed.
         unsafe {
             let first = Allocator.alloc_zeroed(byte);

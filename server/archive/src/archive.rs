@@ -159,15 +159,16 @@ impl Archive {
 
     /// Like [`Archive::heads`], but takes a corrupt or missing one from the timeline's newest intact manifest, if that has one.
     pub(crate) async fn recovered_heads(&self) -> Result<RecoveredHeads> {
-        let (mut heads, mut problems) = (BTreeMap::new(), Vec::new());
+        let mut heads = BTreeMap::new();
+        let mut problems = Vec::new();
         for (id, head) in self.heads().await? {
             heads.insert(id, head.inspect_err(|problem| problems.push(problem.to_string())).ok());
         }
         let snapshots = self.snapshots().await?;
         let mut attempts = BTreeMap::<TimelineId, usize>::new();
         for object in snapshots.sizes.keys().rev().filter(|it| it.kind == Kind::Manifest) {
-            let (head, attempts) =
-                (heads.entry(object.timeline).or_default(), attempts.entry(object.timeline).or_default());
+            let head = heads.entry(object.timeline).or_default();
+            let attempts = attempts.entry(object.timeline).or_default();
             if head.is_none() && *attempts < OTHER_OBJECTS_MAX {
                 *attempts += 1;
                 *head = if_intact(self.read::<Manifest>(&object.name()).await)?.ok().and_then(|manifest| manifest.head);
@@ -183,7 +184,8 @@ impl Archive {
 
     /// Lists the segments, gaps and hashes that end at one of these indexes.
     pub(crate) async fn changes(&self, timeline: TimelineId, indexes: Range<u64>) -> Result<Listing> {
-        let (first, end) = (name_prefix(indexes.start), name_prefix(indexes.end));
+        let first = name_prefix(indexes.start);
+        let end = name_prefix(indexes.end);
         self.list(&timeline.directory(), if indexes == ALL_INDEXES { ALL_NAMES } else { &*first..&*end }).await
     }
 

@@ -68,8 +68,11 @@ impl Catalog {
     /// Lists the whole archive.
     pub async fn load(archive: &Archive) -> Result<Catalog> {
         // A head refers to older objects, so it is read first.
-        let (mut heads, snapshots) = (archive.heads().await?, archive.snapshots().await?);
-        let (mut timelines, mut foreign, mut ignored) = (Vec::new(), snapshots.foreign, Vec::new());
+        let mut heads = archive.heads().await?;
+        let snapshots = archive.snapshots().await?;
+        let mut timelines = Vec::new();
+        let mut foreign = snapshots.foreign;
+        let mut ignored = Vec::new();
         for object in snapshots.sizes.keys() {
             heads
                 .entry(object.timeline)

@@ -30,7 +30,9 @@ impl Period {
 
     pub fn base(&self, timeline: &Timeline) -> Option<Object> {
         // A jump of the clock must not expire the archive, so a pause between two snapshots counts only up to a limit.
-        let (mut age, mut next, cutoff) = (Duration::ZERO, newest_time(timeline), self.cutoff(timeline));
+        let mut age = Duration::ZERO;
+        let mut next = newest_time(timeline);
+        let cutoff = self.cutoff(timeline);
         let base = timeline.all(Kind::Manifest).rfind(|manifest| {
             let pause = std::mem::replace(&mut next, manifest.end.time).saturating_sub(manifest.end.time);
             age += Duration::from_millis(pause).min(2 * self.snapshot_interval);

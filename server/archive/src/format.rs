@@ -274,7 +274,8 @@ impl Segment {
             return Some(self);
         }
         let count: usize = self.changes.iter().map(|change| change.versions.len()).sum();
-        let (mut versions, mut whole) = (vec![KeyValue::default(); count], None);
+        let mut versions = vec![KeyValue::default(); count];
+        let mut whole = None;
         for mut change in self.changes.drain(..) {
             let places = change.part.take().filter(|part| part.version_count == count as u64)?.places;
             mutant!(mutants, ChangePartsMisordered, when !places.is_empty() => let places = Vec::from_iter(

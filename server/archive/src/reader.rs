@@ -168,8 +168,11 @@ impl<'a> Reader<'a> {
     /// Copies and checks the snapshot file of a manifest.
     async fn download(&mut self, object: &Object, to: &mut (dyn Write + Send)) -> Result<Object> {
         let manifest: Manifest = self.archive.read(&object.name()).await?;
-        let (file, total, mut sha) = (manifest.file(object), manifest.bytes, Sha256::new());
-        let (name, size) = (&file.name(), self.timeline.objects.get(&file).copied().unwrap_or(0));
+        let file = manifest.file(object);
+        let total = manifest.bytes;
+        let mut sha = Sha256::new();
+        let name = &file.name();
+        let size = self.timeline.objects.get(&file).copied().unwrap_or(0);
         if size != total {
             return Err(Error::corrupt(name, format!("has {size} bytes instead of {total}")));
         }
@@ -192,7 +195,9 @@ impl<'a> Reader<'a> {
     /// Downloads ahead, and returns the objects in order. A gap or a hash is only checked, and gives an empty segment.
     fn segments(&self, objects: Vec<Object>) -> BoxStream<'a, (Object, Result<Segment>)> {
         let sized = Vec::from_iter(objects.into_iter().map(|object| (object, self.timeline.objects[&object])));
-        let (archive, host, total) = (self.archive, self.host, sized.iter().map(|it| it.1).sum());
+        let archive = self.archive;
+        let host = self.host;
+        let total = sized.iter().map(|it| it.1).sum();
         let room = Arc::new(Semaphore::new(AHEAD_BYTES_MAX as usize));
         let admit = move |(object, size): (Object, u64)| {
             let permit = room.clone().acquire_many_owned(size.min(AHEAD_BYTES_MAX.into()) as u32);
@@ -223,7 +228,8 @@ impl<'a> Reader<'a> {
         // The times are not in order if the agent's clock has jumped.
         let last = objects.iter().rposition(|object| object.end.time <= until).map_or(0, |place| place + 1);
         objects.truncate(last + 1);
-        let (mut segments, mut shown) = (self.segments(objects), 0);
+        let mut segments = self.segments(objects);
+        let mut shown = 0;
         while let Some((_, segment)) = segments.next().await {
             let Some(segment) = self.unless_corrupt(segment)? else { continue };
             for change in &segment.changes {

@@ -108,7 +108,8 @@ pub struct Undo<'a> {
 
 /// How many live keys fit into a page, if they are like the next earlier ones.
 fn keys_per_page(earlier: &[Row]) -> usize {
-    let (keys_max, mut bytes) = (thresholds::UNDO_PAGE_KEYS.get(), 0);
+    let keys_max = thresholds::UNDO_PAGE_KEYS.get();
+    let mut bytes = 0;
     let exceeds = |row: &Row| {
         bytes += row.key.len() + row.value.len as usize;
         PAGE_BYTES < bytes
@@ -170,7 +171,8 @@ impl Undo<'_> {
         if needed <= room {
             return Ok(Room::Enough);
         }
-        let (revision, megabytes) = (status.header.unwrap_or_default().revision, |bytes| bytes as f64 / 1e6);
+        let revision = status.header.unwrap_or_default().revision;
+        let megabytes = |bytes| bytes as f64 / 1e6;
         Err(Error::Refused(format!(
             "the undo needs {:.1} MB, but the quota leaves only {:.1} MB, and a full quota makes the cluster read-only. Deleted \
              values count until a compaction. Run `etcdctl compact {revision}`, and repeat the undo. If that is not enough, raise \
@@ -187,8 +189,11 @@ impl Undo<'_> {
         let Ok(earlier) =
             self.earlier.state.store.range(&RangeQuery::all(Interval::from_wire(&key, &range_end)), &NoValues);
         let earlier = earlier.expect("the current revision is readable").rows;
-        let (total, mut steps, mut leases) = (earlier.len() as u64, Vec::new(), BTreeMap::from([(0, true)]));
-        let (mut earlier, mut page_keys) = (&earlier[..], 1);
+        let total = earlier.len() as u64;
+        let mut steps = Vec::new();
+        let mut leases = BTreeMap::from([(0, true)]);
+        let mut earlier = &earlier[..];
+        let mut page_keys = 1;
         loop {
             // Each key has its own guard, so the pages need no common revision.
             let limit = page_keys.min(keys_per_page(earlier)) as i64;
@@ -230,8 +235,8 @@ impl Undo<'_> {
         let exists = match leases.get(&id) {
             Some(exists) => *exists,
             None => {
-                let (call, request) =
-                    (Call::read("/etcdserverpb.Lease/LeaseTimeToLive"), pb::LeaseTimeToLiveRequest { id, keys: false });
+                let call = Call::read("/etcdserverpb.Lease/LeaseTimeToLive");
+                let request = pb::LeaseTimeToLiveRequest { id, keys: false };
                 0 <= self.channel.unary::<pb::LeaseTimeToLiveResponse>(&call, &request).await?.ttl
             }
         };
@@ -293,7 +298,8 @@ impl Undo<'_> {
     async fn commit(&self, batch: &[&Step]) -> Result<Option<String>> {
         let mut txn = pb::TxnRequest::default();
         for step in batch {
-            let (key, lease) = (step.key.clone(), step.lease);
+            let key = step.key.clone();
+            let lease = step.lease;
             txn.compare.push(pb::Compare {
                 key: key.clone(),
                 result: compare::CompareResult::Equal.into(),

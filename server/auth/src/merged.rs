@@ -41,7 +41,8 @@ impl Merged {
     pub(crate) fn of(auth: &Auth) -> Merged {
         let mut users = Vec::from_iter(auth.users.iter().filter(|(_, user)| SEARCHED_ROLES_MAX < user.roles.len()));
         users.sort_by_key(|(_, user)| Reverse(user.roles.len()));
-        let (mut merged, mut room) = (BTreeMap::new(), PERMISSIONS_MAX);
+        let mut merged = BTreeMap::new();
+        let mut room = PERMISSIONS_MAX;
         for (name, user) in users {
             let Some(entry) = Entry::of(auth, name, user, room) else { break };
             room -= entry.weight;

@@ -94,7 +94,10 @@ proptest! {
 fn each_proof_ends_with_its_own_kind_of_change() {
     let auth = after(&enabled(), &[grant(ROLES[0], Access::Read, b"k", b"")]);
     let at = auth.revision();
-    let (ok, invalid, old, denied) = (Ok(()), Err(Error::InvalidToken), Err(Error::OldRevision), Err(Error::Denied));
+    let ok = Ok(());
+    let invalid = Err(Error::InvalidToken);
+    let old = Err(Error::OldRevision);
+    let denied = Err(Error::Denied);
     let anew = [
         Change::DeleteUser { name: "app" },
         Change::AddUser { name: "app", hash: None },

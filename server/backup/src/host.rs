@@ -80,7 +80,8 @@ struct Timer(mpsc::Sender<()>, Option<JoinHandle<()>>);
 
 impl Timer {
     fn start(label: &'static str) -> Timer {
-        let ((stop, stopped), began) = (mpsc::channel(), Instant::now());
+        let (stop, stopped) = mpsc::channel();
+        let began = Instant::now();
         let (interval, erase, end) = if io::stderr().is_terminal() {
             (TIMER_INTERVALS.0, "\r\x1b[K", "")
         } else {

@@ -22,7 +22,8 @@ pub struct Output<'a> {
 
 impl Output<'_> {
     pub fn create(path: &Path) -> io::Result<Output<'_>> {
-        let (directory, flags) = (File::open(parent(path))?, OFlags::TMPFILE | OFlags::WRONLY | OFlags::CLOEXEC);
+        let directory = File::open(parent(path))?;
+        let flags = OFlags::TMPFILE | OFlags::WRONLY | OFlags::CLOEXEC;
         let (file, temporary_name) = match rustix::fs::open(parent(path), flags, Mode::RUSR | Mode::WUSR) {
             Ok(file) if Path::new(DESCRIPTORS).exists() => (file.into(), None),
             _ => {

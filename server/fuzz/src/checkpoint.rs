@@ -90,7 +90,8 @@ fn file_of(parts: &Parts, state: &State) -> Vec<u8> {
 }
 
 fn in_pieces(file: &[u8], salt: u64, piece_bytes: usize) -> Result<(usize, bool), BlockError> {
-    let (mut decoder, mut records) = (BlockDecoder::new(salt), 0);
+    let mut decoder = BlockDecoder::new(salt);
+    let mut records = 0;
     for piece in file.chunks(piece_bytes) {
         decoder.feed(piece);
         while let Some(block) = decoder.next_block()? {
@@ -124,7 +125,9 @@ pub fn check(input: &[u8]) -> Verdict {
     assert_eq!(parts_of(&back, None), written);
     empty(back);
 
-    let (disk, file, index) = (TestDisk::new(), file_of(&parts, &state), state.store.applied().0);
+    let disk = TestDisk::new();
+    let file = file_of(&parts, &state);
+    let index = state.store.applied().0;
     assert_eq!(in_pieces(&file, index, 23), in_pieces(&file, index, usize::MAX));
     plant(&disk, &format!("checkpoint/{index:016x}.ckpt"), &file);
     match run(evenkeel::disk::checkpoint::newest(&(std::sync::Arc::new(disk) as _), IDENTITY, Mutants::NONE)) {

@@ -24,7 +24,8 @@ const RAW: u32 = 7;
 const CORRUPTION: u32 = 8;
 
 fn wal_files(input: &[u8]) -> Vec<Vec<u8>> {
-    let (mut files, mut crc) = (vec![Vec::new()], 0);
+    let mut files = vec![Vec::new()];
+    let mut crc = 0;
     for (kind, bytes) in parts::split(input) {
         let file = files.last_mut().expect("there is a first file");
         match kind {
@@ -60,13 +61,15 @@ pub fn check(input: &[u8]) -> Verdict {
     let mut files: BTreeMap<_, _> =
         wal_files(input).into_iter().enumerate().map(|(at, it)| (name(at), it.into())).collect();
     files.insert(DATABASE.into(), empty_database());
-    let (config, disk) = (Config { wal_segment_bytes: 16 << 10, ..Config::default() }, TestDisk::new());
+    let config = Config { wal_segment_bytes: 16 << 10, ..Config::default() };
+    let disk = TestDisk::new();
     let source = EtcdDirectory::read(&config, &files, 0)?;
     let runtime = tokio::runtime::Builder::new_current_thread().build()?;
     let imported = runtime.block_on(import(&config, &source, &disk.shared(), false)).map_err(|it| it.to_string())?;
     let directory = run(Directory::read(disk.shared())).expect("the imported directory can be read");
     assert_eq!(directory.refusal(), None);
-    let (wal, last) = (directory.wal.as_ref().expect("it has a WAL"), source.log.last());
+    let wal = directory.wal.as_ref().expect("it has a WAL");
+    let last = source.log.last();
     assert_eq!((wal.last().index.0, Some(wal.last().term.0)), (last, source.log.term(last)));
     assert!(wal.last().term <= wal.hard_state().term);
     assert_eq!(directory.checkpoint.state.hash(), imported.state.hash());

@@ -18,7 +18,8 @@ const ROUTES_MAX: u8 = 64;
 
 pub fn check_json(input: &[u8]) -> Verdict {
     let [route, chunk_bytes, body @ ..] = input else { return Err("too short".into()) };
-    let (route, chunks) = (usize::from(*route), Vec::from_iter(body.chunks(1 + usize::from(*chunk_bytes))));
+    let route = usize::from(*route);
+    let chunks = Vec::from_iter(body.chunks(1 + usize::from(*chunk_bytes)));
     let requests = fuzz_requests(route, &chunks, BYTES_MAX);
     assert_eq!(requests, fuzz_requests(route, &[body], BYTES_MAX));
     for (request, json) in &requests {

@@ -65,7 +65,8 @@ pub fn check_dns(input: &[u8]) -> Verdict {
 /// Returns a response with an SRV record and one with a PTR record.
 pub fn dns_seeds() -> Vec<Vec<u8>> {
     let response = |(kind, data): (u8, &[u8])| {
-        let (header, question) = ([0, 1, 0x81, 0x80, 0, 1, 0, 1, 0, 0, 0, 0], [2, b'd', b'b', 0, 0, kind, 0, 1]);
+        let header = [0, 1, 0x81, 0x80, 0, 1, 0, 1, 0, 0, 0, 0];
+        let question = [2, b'd', b'b', 0, 0, kind, 0, 1];
         [&header[..], &question, &[0xc0, 12, 0, kind, 0, 1, 0, 0, 0, 60, 0, data.len() as u8], data].concat()
     };
     [(33, &b"\0\x01\0\x02\x09\x4c\x02n1\xc0\x0c"[..]), (12, b"\x02n1\0")].map(response).into()

@@ -15,7 +15,8 @@ const UPGRADE: &[u8] = b"GET / HTTP/1.1\r\nSec-WebSocket-Key: a\r\n\r\n";
 
 /// Returns the path and the body of each request, and whether the connection is still open.
 fn requests(bytes: &[u8], chunk_bytes: usize) -> (Vec<[Vec<u8>; 2]>, bool) {
-    let (mut connection, mut input) = (Connection::new(Duration::ZERO, Duration::ZERO), BytesMut::new());
+    let mut connection = Connection::new(Duration::ZERO, Duration::ZERO);
+    let mut input = BytesMut::new();
     let mut requests: Vec<[Vec<u8>; 2]> = Vec::new();
     for chunk in bytes.chunks(chunk_bytes) {
         input.extend_from_slice(chunk);

@@ -111,7 +111,8 @@ impl Owner {
 
     fn write(&mut self) {
         let output = self.end.output();
-        let (written, mut frames) = (output.len(), output.strip_prefix(PREFACE).unwrap_or(output));
+        let written = output.len();
+        let mut frames = output.strip_prefix(PREFACE).unwrap_or(output);
         while !frames.is_empty() {
             let len = frames.get_uint(3) as usize;
             assert!(len <= 1 << 14, "a frame of {len} bytes");

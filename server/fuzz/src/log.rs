@@ -55,7 +55,9 @@ impl Layout {
     fn batch(&mut self, mask: &[u8]) {
         let records = std::mem::take(&mut self.records);
         let mut payload = records.concat();
-        let (segment, at, len) = (self.files.len() as u32, self.end as u32, payload.len());
+        let segment = self.files.len() as u32;
+        let at = self.end as u32;
+        let len = payload.len();
         payload.put_bytes(0, (40 + len).next_multiple_of(SECTOR) - 40 - len);
         let crc = crc32c(&[&SEED[..], &segment.to_le_bytes(), &at.to_le_bytes(), &payload].concat());
         let header = [segment, at, len as u32, records.len() as u32, self.chain, at, crc, 0];
@@ -75,7 +77,8 @@ fn numbers<const N: usize>(numbers: [u64; N]) -> Vec<u8> {
 }
 
 fn disk_of(input: &[u8]) -> (TestDisk, LogStart) {
-    let (mut layout, mut start) = (Layout::default(), LogStart::BEGINNING);
+    let mut layout = Layout::default();
+    let mut start = LogStart::BEGINNING;
     for (kind, body) in parts::split(input) {
         match kind {
             ..RAW => layout.records.push([[kind, body.len() as u32].map(u32::to_le_bytes).concat(), body].concat()),

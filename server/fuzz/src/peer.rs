@@ -83,9 +83,12 @@ pub fn check(input: &[u8]) -> Verdict {
         max_waiting_reads: 3,
         ..Config::new(NodeId(OWN.member), 0)
     };
-    let (mut raft, mut in_burst, mut verdict) = (Raft::new(config, restored), false, Ok(()));
+    let mut raft = Raft::new(config, restored);
+    let mut in_burst = false;
+    let mut verdict = Ok(());
     for ((kind, body), number) in parts::split(input).zip(0..) {
-        let (before, committed) = (raft.hard_state(), raft.committed());
+        let before = raft.hard_state();
+        let committed = raft.committed();
         match kind {
             ..=STRANGER => verdict = verdict.and(receive(&mut raft, NodeId(kind.into()), &body)),
             TICKS => (0..=body.len().min(20)).for_each(|_| raft.step(Input::Tick)),

@@ -59,7 +59,8 @@ fn apply(store: &mut Store, entries: &mut Entries, payload: Bytes) -> Verdict {
     if let Command::Txn(txn) = &command {
         Store::check_txn(txn, OPERATIONS_MAX)?;
     }
-    let (mut before, index) = (store.clone(), entries.0.len() as u64);
+    let mut before = store.clone();
+    let index = entries.0.len() as u64;
     let Ok(outcome) = store.apply(index, 1, &command, entries);
     if let Command::Txn(txn) = &command
         && txn.is_read_only()
@@ -88,7 +89,9 @@ fn apply(store: &mut Store, entries: &mut Entries, payload: Bytes) -> Verdict {
 }
 
 fn play(input: &[u8]) -> (Store, Entries, Verdict) {
-    let (mut store, mut entries, mut verdict) = (Store::new(), Entries::default(), Ok(()));
+    let mut store = Store::new();
+    let mut entries = Entries::default();
+    let mut verdict = Ok(());
     for (_, payload) in parts::split(input) {
         verdict = verdict.and(apply(&mut store, &mut entries, payload.into()));
     }

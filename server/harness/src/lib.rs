@@ -160,7 +160,8 @@ pub struct Node {
 
 impl Node {
     fn new(name: &str, data: PathBuf, client: u16, peer: u16, members: &str) -> Node {
-        let (endpoint, peer) = (format!("http://127.0.0.1:{client}"), format!("http://127.0.0.1:{peer}"));
+        let endpoint = format!("http://127.0.0.1:{client}");
+        let peer = format!("http://127.0.0.1:{peer}");
         let flags = [
             ("name", name),
             ("data-dir", data.to_str().expect("temporary directories have readable names")),
@@ -316,7 +317,8 @@ impl Cluster {
     /// One more, not started: it will join those that are there. Returns its place.
     pub fn join(&mut self) -> usize {
         let name = format!("n{}", self.nodes.len() + 1);
-        let (client, peer) = (free_port(), free_port());
+        let client = free_port();
+        let peer = free_port();
         let there = self.nodes.iter().map(|node| format!("{}={}", node.name, node.peer));
         let members: Vec<String> = there.chain([format!("{name}=http://127.0.0.1:{peer}")]).collect();
         let mut node = Node::new(&name, self.directory.path().join(&name), client, peer, &members.join(","));

@@ -27,7 +27,8 @@ pub struct Response<S = TcpStream> {
 impl<S: Read> Response<S> {
     /// Reads the head.
     pub fn read(stream: S) -> Response<S> {
-        let (mut body, mut head) = (BufReader::new(stream), String::new());
+        let mut body = BufReader::new(stream);
+        let mut head = String::new();
         while !head.ends_with("\r\n\r\n") {
             assert_ne!(body.read_line(&mut head).unwrap(), 0, "the connection ended after {head:?}");
         }

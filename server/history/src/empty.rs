@@ -230,7 +230,8 @@ impl Found {
 
     /// The next step. `wants_replacement` holds with `--replace`, until the cluster has added a successor.
     pub fn step(&self, flags: &Flags, wants_replacement: bool, has_leader: bool) -> Step {
-        let (id, started) = (self.ids.member, self.started);
+        let id = self.ids.member;
+        let started = self.started;
         let own = self.judge.members.iter().find(|member| member.id == id).expect("the judge lists it");
         // A learner that may not have started may be the successor that an earlier process asked for. The next process may
         // start under its ID, and a request that is still pending would remove it.

@@ -144,7 +144,9 @@ mod tests {
 
     #[test]
     fn a_blank_founder_goes_to_the_entries_or_else_to_the_new_incarnation() {
-        let (own, new, old) = (&founded_by(&[1 << 32]), &founded_by(&[2 << 32]), &Record::unknown(7));
+        let own = &founded_by(&[1 << 32]);
+        let new = &founded_by(&[2 << 32]);
+        let old = &Record::unknown(7);
         assert_eq!(choose(old, 0, &[(new, 0, ""), (old, 0, "")], &[]).unwrap().id(), new.id());
         assert_eq!(choose(old, 0, &[(new, 5, ""), (old, 5, "")], &[]).unwrap().id(), new.id());
         assert_eq!(choose(old, 0, &[(new, 0, ""), (old, 5, "")], &[]), None);
@@ -169,7 +171,9 @@ mod tests {
 
     #[test]
     fn a_founder_returns_to_a_side_only_with_the_directory_that_left_it() {
-        let (own, new, old) = (&founded_by(&[1 << 32]), &founded_by(&[1 << 32, 2 << 32]), &Record::unknown(7));
+        let own = &founded_by(&[1 << 32]);
+        let new = &founded_by(&[1 << 32, 2 << 32]);
+        let old = &Record::unknown(7);
         assert_eq!(choose(own, 0, &[(old, 5, ""), (old, 9, "a")], &[]), None);
         assert!(choose(&old.moved_to(own, 2), 0, &[(old, 9, "a")], &[]).is_some());
         assert_eq!(choose(old, 0, &[(new, 5, "")], &[]), None);

@@ -86,7 +86,8 @@ impl Member<'_> {
     }
 
     fn classify_refused(&self, response: &Response, theirs: &Record) -> Peer {
-        let (own, answer) = (self.record, response.answer);
+        let own = self.record;
+        let answer = response.answer;
         // This member has adopted the incarnation while the query was in flight.
         if own.matches(self.ids.member, (answer.from, theirs.id())) {
             return Peer::Agrees;

@@ -313,7 +313,8 @@ impl fmt::Display for Record {
         if self.is_unknown() {
             return f.write_str("unknown");
         }
-        let (kind, IncarnationId { origin, nonces }) = (self.kind().as_str_name().to_lowercase(), self.id());
+        let kind = self.kind().as_str_name().to_lowercase();
+        let IncarnationId { origin, nonces } = self.id();
         write!(f, "{kind} {:08x}-{:08x}", origin >> 32, hash_of(nonces.iter().copied()) >> 32)
     }
 }
@@ -339,7 +340,8 @@ mod tests {
 
     #[test]
     fn members_match_unless_the_origin_or_a_founders_directory_differs() {
-        let (unknown, restored) = (Record::unknown(CLUSTER), |hash| Record::restored(CLUSTER, Some(hash), None));
+        let unknown = Record::unknown(CLUSTER);
+        let restored = |hash| Record::restored(CLUSTER, Some(hash), None);
         for (first, second, expected) in [
             (bootstrapped(&[(1, 5)]), bootstrapped(&[(2, 6), (3, 7)]), true),
             (bootstrapped(&[(1, 5), (3, 8)]), bootstrapped(&[(2, 6), (3, 7)]), false),

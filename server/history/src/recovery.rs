@@ -57,7 +57,9 @@ impl Force<'_> {
     /// Judges the responses of the round with this number, each with its URL.
     pub fn judge(&self, round: usize, responses: &[(&String, EitherProgram)]) -> Result<Verdict, Refusal> {
         let refuse = |objection| Err(Refusal::Force(objection));
-        let (mut running, mut with_etcd, mut newer) = (BTreeSet::new(), BTreeSet::new(), None);
+        let mut running = BTreeSet::new();
+        let mut with_etcd = BTreeSet::new();
+        let mut newer = None;
         for &(url, ref response) in responses {
             let answer = match response {
                 Ok(answer) => answer,

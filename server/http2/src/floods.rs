@@ -63,7 +63,8 @@ impl Floods {
             Flood::EmptyFrames => (self.traffic, limits.empty_frames, Error::EmptyFrameFlood),
             Flood::InflatedHeaders => (0, limits.inflated_header_bytes, Error::HeaderFlood),
         };
-        let (account, earned) = (&mut self.accounts[flood as usize], work * EARNED_BY_WORK);
+        let account = &mut self.accounts[flood as usize];
+        let earned = work * EARNED_BY_WORK;
         if account.spent + amount <= earned {
             account.spent = account.spent.max(earned.saturating_sub(SAVED_MAX)) + amount;
             return Ok(());

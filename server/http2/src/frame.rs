@@ -75,7 +75,8 @@ impl FrameHeader {
     }
 
     pub fn bytes(self) -> [u8; HEAD_BYTES] {
-        let (len, id) = ((self.len as u32).to_be_bytes(), self.stream.0.to_be_bytes());
+        let len = (self.len as u32).to_be_bytes();
+        let id = self.stream.0.to_be_bytes();
         [len[1], len[2], len[3], self.kind, self.flags, id[0], id[1], id[2], id[3]]
     }
 
@@ -86,7 +87,8 @@ impl FrameHeader {
     /// Checks that the length and stream ID are valid for the frame type. On success, the payload is long enough for
     /// its fixed-size fields.
     pub fn check(self, len_max: u32) -> Result<(), Error> {
-        let (on_stream, padding) = (self.stream != CONNECTION, usize::from(self.has(flag::PADDED)));
+        let on_stream = self.stream != CONNECTION;
+        let padding = usize::from(self.has(flag::PADDED));
         let (is_in_place, has_size) = match self.kind {
             kind::DATA => (on_stream, padding <= self.len),
             kind::HEADERS => (on_stream, padding + self.priority_bytes() <= self.len),

@@ -151,7 +151,8 @@ impl Deframer {
 }
 
 fn gunzip(packed: &[u8], limit: usize) -> Result<Bytes, MessageError> {
-    let (decoder, mut message) = (MultiGzDecoder::new(packed), Vec::new());
+    let decoder = MultiGzDecoder::new(packed);
+    let mut message = Vec::new();
     if decoder.header().is_none() {
         return refuse(INTERNAL, "failed to decompress the message: gzip: invalid header");
     }

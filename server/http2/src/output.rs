@@ -47,7 +47,8 @@ impl Output {
     pub fn show(&mut self) -> &[u8] {
         self.growing = None;
         if let Some(&(first, _)) = self.shared.front() {
-            let (own, mut done) = (self.bytes[first..].to_vec(), 0);
+            let own = self.bytes[first..].to_vec();
+            let mut done = 0;
             self.bytes.truncate(first);
             self.bytes.reserve(own.len() + std::mem::take(&mut self.shared_len));
             for (at, payload) in self.shared.drain(..) {
@@ -63,7 +64,8 @@ impl Output {
     /// Returns the unsent bytes as slices that are not empty.
     pub fn slices(&mut self) -> impl Iterator<Item = &[u8]> {
         self.growing = None;
-        let (bytes, mut done) = (&self.bytes, self.start);
+        let bytes = &self.bytes;
+        let mut done = self.start;
         let shared = self.shared.iter().map(|(at, payload)| (*at, &payload[..])).chain([(bytes.len(), &[][..])]);
         let slices = shared.flat_map(move |(at, payload)| [&bytes[std::mem::replace(&mut done, at)..at], payload]);
         slices.filter(|slice| !slice.is_empty())

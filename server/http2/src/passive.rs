@@ -76,7 +76,8 @@ impl Reader {
         let mut length = HEAD_BYTES + head.len;
         let content = match head.kind {
             kind::HEADERS => {
-                let (mut block, mut last) = (payload[head.content(payload)?].to_vec(), head);
+                let mut block = payload[head.content(payload)?].to_vec();
+                let mut last = head;
                 while !last.has(flag::END_HEADERS) {
                     let Some((next, payload)) = split(&input[length..])? else { return Ok(None) };
                     length += HEAD_BYTES + next.len;

@@ -485,7 +485,8 @@ fn meta(state: &State) -> SnapshotMeta {
 fn core_config(config: &Config, ids: Ids, seed: u64) -> evenkeel_raft::Config {
     let limits = &config.limits;
     // A window that overflows the send queue is lost, and the follower then gets only one probe per heartbeat interval.
-    let (queued_messages, queued_bytes) = (thresholds::PEER_QUEUE.get() / 2, thresholds::PEER_QUEUE_BYTES.get() / 4);
+    let queued_messages = thresholds::PEER_QUEUE.get() / 2;
+    let queued_bytes = thresholds::PEER_QUEUE_BYTES.get() / 4;
     mutant!(config.mutants, WindowOverflowsQueue => let (queued_messages, queued_bytes) = (usize::MAX, usize::MAX));
     evenkeel_raft::Config {
         id: evenkeel_raft::NodeId(ids.member),

@@ -127,7 +127,8 @@ fn start(context: &Arc<Context>, booted: Booted, mut listeners: Listeners) -> Re
     context.metrics.cluster_id.with_label_values(&[format!("{:x}", context.ids.cluster)]).set(1);
     let (shared, writer) = Shared::open(context, state, wal.values())?;
     let (consensus, inputs) = Consensus::open(context, &shared);
-    let (shared, consensus) = (&shared, &consensus);
+    let shared = &shared;
+    let consensus = &consensus;
     let stored = &Checkpoints::new(context, shared, storage);
     let hub = &Arc::new(Hub::new(
         &shared.view(),

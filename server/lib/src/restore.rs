@@ -113,7 +113,8 @@ pub async fn restore(
     }
     let contents = read::read_metadata(file)?;
     if contents.version.parse::<Version>().is_ok_and(|version| Release::NEWEST.version() < version) {
-        let (theirs, ours) = (&contents.version, Release::NEWEST.cluster());
+        let theirs = &contents.version;
+        let ours = Release::NEWEST.cluster();
         return Err(Fault::Contents(format!(
             "it has storage version {theirs}; downgrade its cluster to {ours} and save a new snapshot"
         ))

@@ -76,9 +76,11 @@ impl ByRevision {
         }
         // Reserve all memory at once, because a growing vector leaves its old buffers with the allocator.
         self.slice.reserve_exact(self.slice_max.min(store.version_count() as usize).saturating_sub(self.slice.len()));
-        let (from, resume) = (self.from, self.resume.take());
+        let from = self.from;
+        let resume = self.resume.take();
         let walk = store.keys.scan::<[u8], _>(resume.as_deref(), Bound::Unbounded, |keys| from.main <= keys.newest);
-        let (mut walk, last) = (walk.prefetching(|_, history| history.latest().at.main), self.end.main - 1);
+        let mut walk = walk.prefetching(|_, history| history.latest().at.main);
+        let last = self.end.main - 1;
         for (key, history) in walk.by_ref().take(keys) {
             for stored in history.kept(from, store.compacted) {
                 if self.below <= stored.at {

@@ -137,7 +137,8 @@ pub fn decode_version(input: &mut &[u8]) -> Result<VersionRow, CodecError> {
         TOMBSTONE => (Revision(0), 0, LeaseId::NONE, VersionKind::Tombstone),
         PUT_FIRST => (main, 1, LeaseId::NONE, VersionKind::Put(decode_value(input)?)),
         PUT => {
-            let (create, version) = (Revision(take_signed(input)?), take_signed(input)?);
+            let create = Revision(take_signed(input)?);
+            let version = take_signed(input)?;
             (create, version, LeaseId(take_signed(input)?), VersionKind::Put(decode_value(input)?))
         }
         _ => return Err(CodecError::UnknownKind),
@@ -155,7 +156,9 @@ pub(crate) fn encode_value(value: &ValueRef, out: &mut Vec<u8>) {
 
 #[inline]
 pub(crate) fn decode_value(input: &mut &[u8]) -> Result<ValueRef, CodecError> {
-    let (segment, offset, len) = (take_u32(input)?, take_u32(input)?, take_u32(input)?);
+    let segment = take_u32(input)?;
+    let offset = take_u32(input)?;
+    let len = take_u32(input)?;
     let crc = input.split_off(..4).and_then(|crc| crc.try_into().ok()).ok_or(CodecError::Truncated)?;
     Ok(ValueRef { segment, offset, len, crc: u32::from_le_bytes(crc) })
 }

@@ -35,7 +35,8 @@ impl Store {
 
     /// Drops at most `versions` dead versions. Returns the values that are no longer referenced by any version.
     pub fn sweep(&mut self, mut versions: usize) -> Vec<ValueRef> {
-        let (floor, mut freed) = (self.compacted, Vec::new());
+        let floor = self.compacted;
+        let mut freed = Vec::new();
         self.expiry.sweep(floor, versions);
         let mut emptied = Vec::new();
         let sweep_leaf = |entries: &mut [(Key, History)]| {

@@ -114,7 +114,8 @@ impl Page {
 
     /// Returns the sum of this page's bookings for compact revisions up to `floor`.
     fn upto(&self, floor: i64) -> Tally {
-        let (mut rest, mut sum) = (&self.bookings[..], Tally::default());
+        let mut rest = &self.bookings[..];
+        let mut sum = Tally::default();
         while let Some((&place, after)) = rest.split_first() {
             let (shares, after) = after.split_first_chunk().expect("bookings are well-formed");
             rest = after;
@@ -195,7 +196,8 @@ impl CompactionTally {
             due.add(sum);
             true
         };
-        let (first, end) = (Page::number_of(from), Page::number_of(to));
+        let first = Page::number_of(from);
+        let end = Page::number_of(to);
         self.pages.fold(Some(&first), Bound::Excluded(&end), &mut due, whole, |due, _, page| due.add(&page.sum));
         self.open.iter().filter(|(open, _)| (first..end).contains(open)).for_each(|(_, page)| due.add(&page.sum));
         due
@@ -233,10 +235,8 @@ mod tests {
 
     #[test]
     fn a_page_with_few_bookings_takes_little_memory() {
-        let (mut expiry, tally) = (
-            CompactionTally::of(Pages::default()),
-            Tally { shares: 7, usage: Usage { versions: 1, ..Usage::default() } },
-        );
+        let mut expiry = CompactionTally::of(Pages::default());
+        let tally = Tally { shares: 7, usage: Usage { versions: 1, ..Usage::default() } };
         (0..40).for_each(|page| expiry.book(page * PAGE_FLOORS, &tally));
         assert_eq!(expiry.pages.iter().filter(|(_, page)| page.bookings.capacity() <= BOOKING_BYTES).count(), 39);
     }

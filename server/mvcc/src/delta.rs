@@ -66,7 +66,8 @@ impl Patch {
 
     /// Adds a version.
     pub fn version(&mut self, row: VersionRow) -> Result<(), RestoreError> {
-        let (stored, key) = (checked(&row, self.header.revision)?, row.key);
+        let stored = checked(&row, self.header.revision)?;
+        let key = row.key;
         if row.main <= self.store.revision() {
             return Err(RestoreError::OutOfOrder);
         }

@@ -119,7 +119,8 @@ mod tests {
     #[test]
     fn a_watcher_examines_only_its_own_events_of_a_large_revision() {
         for count in [1_000, 10_000] {
-            let (revision, value) = (Revision(2), ValueRef::EMPTY);
+            let revision = Revision(2);
+            let value = ValueRef::EMPTY;
             let row = |key| Row { key, create: revision, modified: revision, version: 1, lease: LeaseId::NONE, value };
             let event = |number| Event { kind: EventKind::Put, row: row(key(number)), prev: None };
             let source = Arc::new(RevisionEvents { revision, events: (0..count).rev().map(event).collect() });

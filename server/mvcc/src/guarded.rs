@@ -34,7 +34,8 @@ impl<'a> Guarded<'a> {
             [op @ Op::Range(query)] if query.revision == 0 => Some(Some(op)),
             _ => None,
         };
-        let (success, failure) = (only(&txn.success)?, only(&txn.failure)?);
+        let success = only(&txn.success)?;
+        let failure = only(&txn.failure)?;
         (interval.end == End::Single).then_some(Guarded { key: &interval.start, modified: *modified, success, failure })
     }
 }

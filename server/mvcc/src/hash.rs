@@ -156,7 +156,8 @@ mod tests {
     #[test]
     fn one_bit_in_changes_about_half_the_bits_out() {
         for bit in 0..64 {
-            let (a, b) = (lease(LeaseId(0), 0, 5, 1), lease(LeaseId(1 << bit), 0, 5, 1));
+            let a = lease(LeaseId(0), 0, 5, 1);
+            let b = lease(LeaseId(1 << bit), 0, 5, 1);
             let changed = (a ^ b).count_ones();
             assert!((35..=93).contains(&changed), "bit {bit} changes {changed} of 128");
         }

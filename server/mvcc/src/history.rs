@@ -270,7 +270,8 @@ impl History {
     /// whether any version remains. Each dropped version has a flag that says whether its value can be freed, because a
     /// later version may share the value.
     pub fn compact(&mut self, floor: i64, most: usize) -> (Vec<(Stored, bool)>, bool) {
-        let (mut dead, mut oldest_kept) = (Vec::new(), None);
+        let mut dead = Vec::new();
+        let mut oldest_kept = None;
         let mut versions = self.all().peekable();
         while let Some(version) = versions.next() {
             let next = versions.peek();

@@ -148,7 +148,8 @@ mod tests {
             .iter()
             .flat_map(|x| ends.iter().flat_map(move |y| [("a", *x, "b", *y), ("b", *x, "b", *y), ("c", *x, "a", *y)]))
         {
-            let (a, b) = (interval(a_key, a_end), interval(b_key, b_end));
+            let a = interval(a_key, a_end);
+            let b = interval(b_key, b_end);
             let common = keys.iter().any(|key| a.contains(key) && b.contains(key));
             assert_eq!(a.overlaps(&b), common, "{a:?} {b:?}");
             assert_eq!(b.overlaps(&a), common, "{a:?} {b:?}");

@@ -21,7 +21,8 @@ impl Store {
     pub fn each_key_usage(&self, prefix: &[u8], mut each: impl FnMut(&[u8], KeyUsage)) {
         let entries = self.keys.scan(Some(prefix), Bound::Unbounded, |_| true);
         for (key, history) in entries.take_while(|(key, _)| key.starts_with(prefix)) {
-            let (mut usage, latest) = (KeyUsage::default(), history.latest().at);
+            let mut usage = KeyUsage::default();
+            let latest = history.latest().at;
             for stored in history.kept(At::BEFORE_ALL, self.compacted) {
                 let bytes = key.len() as u64 + u64::from(stored.version.value().len);
                 if stored.at == latest && stored.version.is_live() {

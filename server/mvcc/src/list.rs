@@ -49,11 +49,13 @@ impl<'a> List<'a> {
     /// The rows.
     pub fn rows(&self) -> impl Iterator<Item = Row<&'a Key>> + use<'a> {
         let List { store, query, main } = *self;
-        let (start, is_single) = (&*query.interval.start, query.interval.end == End::Single);
+        let start = &*query.interval.start;
+        let is_single = query.interval.end == End::Single;
         let mut single = is_single.then(|| store.keys.entry(start)).flatten();
         let admit = move |keys: &KeySummary| 0 < keys.live || main < keys.newest;
         let mut many = (!is_single).then(|| store.keys.scan(Some(start), query.interval.upper(), admit));
-        let (mut left, mut fetched) = (self.limit(), 0_usize);
+        let mut left = self.limit();
+        let mut fetched = 0_usize;
         core::iter::from_fn(move || {
             left = left.checked_sub(1)?;
             loop {

@@ -26,7 +26,8 @@ pub struct Loader {
 impl Loader {
     /// Adds versions as [`Loader::push`] does, but faster.
     pub fn extend(&mut self, rows: Vec<VersionRow>) -> Result<(), RestoreError> {
-        let (mut rows, mut hashes) = (rows.into_iter(), Vec::new());
+        let mut rows = rows.into_iter();
+        let mut hashes = Vec::new();
         while !rows.as_slice().is_empty() {
             hashes.extend(rows.as_slice().iter().take(FETCHED_KEYS_MAX).map(|row| hash::key(&row.key)));
             self.keys.prefetch(&hashes);
@@ -74,7 +75,8 @@ impl Loader {
         if !(self.store.revision()..=Revision::MAX).contains(&revision) {
             return Err(RestoreError::BadHeader);
         }
-        let (keys, expiry) = (self.keys.into_tree(), CompactionTally::of(self.pages));
+        let keys = self.keys.into_tree();
+        let expiry = CompactionTally::of(self.pages);
         let mut store = Store { revision: revision.0, keys, expiry, ..self.store };
         let lease = |record: LeaseRecord| Lease::new(record.ttl_seconds, record.remaining_seconds, record.granted_at);
         for record in leases {

@@ -51,7 +51,9 @@ impl Store {
         }
         let limit = usize::try_from(query.limit).ok().filter(|limit| 0 < *limit);
         let fetch = limit.filter(|_| !query.needs_all()).map(|limit| limit.saturating_add(1));
-        let (mut rows, mut scanned, kept_max) = (Vec::new(), 0, query.kept_rows_max());
+        let mut rows = Vec::new();
+        let mut scanned = 0;
+        let kept_max = query.kept_rows_max();
         for row in self.rows(&query.interval, main).take(fetch.unwrap_or(usize::MAX)) {
             scanned += 1;
             if rows.len() == kept_max {

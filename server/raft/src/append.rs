@@ -27,7 +27,8 @@ impl Raft {
     ) {
         if self.configuration().voters.is_empty() {
             // This member is joining. It needs a snapshot, because the cluster's bootstrap state is not in any entry.
-            let (hint_index, hint_term) = (self.log.base(), Term(0));
+            let hint_index = self.log.base();
+            let hint_term = Term(0);
             return self.send(leader, Body::AppendRejected { prev_index, hint_index, hint_term, needs_snapshot: true });
         }
         let mut overlap = entries.iter().take_while(|entry| entry.index <= self.committed);

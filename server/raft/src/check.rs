@@ -14,7 +14,9 @@ use crate::{Payload, Raft};
 
 impl Raft {
     pub(crate) fn check(&self) {
-        let (base, last, persisted) = (self.log.base(), self.log.last(), self.pending_writes.persisted());
+        let base = self.log.base();
+        let last = self.log.last();
+        let persisted = self.pending_writes.persisted();
         assert!(base <= self.applied, "base {base} > applied {}", self.applied);
         assert!(self.applied <= self.delivered, "applied {} > delivered {}", self.applied, self.delivered);
         assert!(self.delivered <= self.committed, "delivered {} > committed {}", self.delivered, self.committed);

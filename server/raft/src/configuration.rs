@@ -71,7 +71,8 @@ pub enum ChangeError {
 impl Configuration {
     /// Returns this configuration with `changes` applied. The result is joint if more than one voter changes.
     fn changed(&self, changes: &[MemberChange]) -> Result<Configuration, ChangeError> {
-        let (mut voters, mut learners) = (self.voters.clone(), self.learners.clone());
+        let mut voters = self.voters.clone();
+        let mut learners = self.learners.clone();
         for &change in changes {
             let (MemberChange::AddVoter(member) | MemberChange::AddLearner(member) | MemberChange::Remove(member)) =
                 change;

@@ -221,7 +221,8 @@ impl Raft {
             if in_lease {
                 return;
             }
-            let (before, was_leader) = (self.ticks.clone(), matches!(self.state, RoleState::Leader(_)));
+            let before = self.ticks.clone();
+            let was_leader = matches!(self.state, RoleState::Leader(_));
             self.become_follower(term);
             // A candidate with an outdated log must not delay members that can win, so keep the election timer running.
             if !up_to_date && !was_leader {

@@ -131,7 +131,8 @@ impl Log {
 
     /// Returns the lowest index after which the entries hold at most `max_bytes`.
     pub(crate) fn newest_within(&self, max_bytes: usize) -> Index {
-        let (mut bytes, mut at) = (self.bytes, self.base);
+        let mut bytes = self.bytes;
+        let mut at = self.base;
         for entry in &self.entries {
             if bytes <= max_bytes {
                 break;
@@ -172,7 +173,8 @@ impl Log {
     pub(crate) fn slice(&self, from: Index, upto: Index, max_bytes: usize) -> (Vec<Entry>, usize) {
         let Some(start) = self.position(from).filter(|_| from <= upto) else { return (Vec::new(), 0) };
         let max_count = ((upto.0 - from.0 + 1) as usize).min(SLICE_ENTRIES_MAX);
-        let (mut count, mut bytes) = (0, 0);
+        let mut count = 0;
+        let mut bytes = 0;
         for entry in self.entries.range(start..).take(max_count) {
             let size = entry.payload.size_bytes() + self.evicted_bytes(start + count);
             if count > 0 && bytes + size > max_bytes {

@@ -7,7 +7,8 @@ use crate::{Configuration, Index, Mutant, Mutants, NodeId, Raft, quorum};
 
 /// Returns whether this member counts and delivers its own entries before they are durable.
 pub(crate) fn counts_unsynced(raft: &Raft) -> bool {
-    let (mutants, voters) = (raft.config.mutants, &raft.configuration().voters);
+    let mutants = raft.config.mutants;
+    let voters = &raft.configuration().voters;
     let has_unsynced = || raft.pending_writes.persisted() < raft.log.last();
     let is_only_voter = voters.len() == 1 && voters.contains(&raft.config.id);
     mutants.bites(Mutant::AckBeforeFsync, has_unsynced)

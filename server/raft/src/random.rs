@@ -31,7 +31,8 @@ mod tests {
 
     #[test]
     fn equal_seeds_give_equal_numbers_within_bounds() {
-        let (mut a, mut b) = (Random::new(7), Random::new(7));
+        let mut a = Random::new(7);
+        let mut b = Random::new(7);
         let draws: [u32; 100] = core::array::from_fn(|_| a.below(10));
         assert_eq!(draws, core::array::from_fn(|_| b.below(10)));
         assert!(draws.iter().all(|&draw| draw < 10));

@@ -133,7 +133,8 @@ fn is_well_formed(message: &Message) -> bool {
 }
 
 fn are_contiguous(prev_index: Index, prev_term: Term, entries: &[Entry], term: Term) -> bool {
-    let (mut index, mut newest) = (prev_index, prev_term);
+    let mut index = prev_index;
+    let mut newest = prev_term;
     entries.iter().all(|entry| {
         let is_valid = entry.index == index.next() && newest <= entry.term && 0 < entry.term.0 && entry.term <= term;
         let is_valid =

@@ -128,7 +128,8 @@ impl Raft {
     pub(crate) fn broadcast(&mut self) {
         let Raft { config, hard_state, log, state, committed, messages, snapshots_wanted, .. } = self;
         let RoleState::Leader(leader_state) = state else { return };
-        let (term, committed) = (hard_state.term, *committed);
+        let term = hard_state.term;
+        let committed = *committed;
         if leader_state.heartbeat_pending {
             leader_state.heartbeat_pending = false;
             leader_state.round.0 += 1;
@@ -207,7 +208,8 @@ impl Raft {
     }
 
     pub(crate) fn handle_append_accepted(&mut self, from: NodeId, matched: Index) {
-        let (base, last) = (self.log.base(), self.log.last());
+        let base = self.log.base();
+        let last = self.log.last();
         let Some(progress) = self.progress_of(from).filter(|_| matched <= last) else { return };
         if progress.maybe_update(matched, base) {
             self.advance_commit();

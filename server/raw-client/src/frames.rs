@@ -64,7 +64,8 @@ fn block(fields: &[(&str, &str)]) -> Vec<u8> {
 
 /// Returns a HEADERS frame with these flags, followed by as many CONTINUATION frames as needed.
 pub fn headers(stream: u32, flags: u8, fields: &[(&str, &str)]) -> Vec<u8> {
-    let (block, mut frames) = (block(fields), Vec::new());
+    let block = block(fields);
+    let mut frames = Vec::new();
     for (at, piece) in block.chunks(FRAME_BYTES).enumerate() {
         let (kind, flags) = if at == 0 { (HEADERS, flags) } else { (CONTINUATION, 0) };
         let end = if block.len() <= (at + 1) * FRAME_BYTES { END_HEADERS } else { 0 };

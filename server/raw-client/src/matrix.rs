@@ -79,7 +79,8 @@ impl Script {
             }
             Protocol::WebSocket => (websocket_upgrade(path), websocket_frame(0x81, &request)),
             Protocol::Grpc | Protocol::Http2 => {
-                let (mut fields, len) = (frames::call(path), request.len().to_string());
+                let mut fields = frames::call(path);
+                let len = request.len().to_string();
                 if protocol == Protocol::Http2 {
                     fields.retain(|(name, _)| name.starts_with(':'));
                     fields.push(("content-length", &len));
@@ -142,7 +143,8 @@ fn grpc_request(behavior: Behavior) -> (&'static str, Vec<u8>) {
 }
 
 fn json_request(behavior: Behavior) -> (&'static str, Vec<u8>) {
-    let (large, create) = ("A".repeat(LARGE_BYTES), r#""create_request":{"key":"dw=="}"#);
+    let large = "A".repeat(LARGE_BYTES);
+    let create = r#""create_request":{"key":"dw=="}"#;
     let (path, fields) = match behavior {
         Behavior::StalledUpload => ("/v3/kv/put", format!(r#""key":"dw==","value":"{large}""#)),
         Behavior::UnreadResponse => ("/v3/kv/range", r#""key":"YmlnLw==","range_end":"YmlnMA==""#.into()),

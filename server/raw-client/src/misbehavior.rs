@@ -120,7 +120,8 @@ impl Misbehavior {
     fn calls(self) -> Vec<u8> {
         let page = |limit| pb::RangeRequest { limit, ..all() };
         let ranges = |count| vec![Request::RequestRange(page(100)); count];
-        let (gzip, timeout) = (Some(("grpc-encoding", "gzip")), Some(("grpc-timeout", "300m")));
+        let gzip = Some(("grpc-encoding", "gzip"));
+        let timeout = Some(("grpc-timeout", "300m"));
         let (name, field, count, request) = match self {
             Misbehavior::Lists => ("KV/Range", None, CALLS, frames::message(&all())),
             Misbehavior::Pages => ("KV/Range", None, CALLS, frames::message(&page(30))),
@@ -173,7 +174,8 @@ impl Misbehavior {
 /// Returns the frames of `count` identical requests. The last frame of each has `flags`, and each stream's window is
 /// increased by `window` bytes.
 pub fn calls(name: &str, field: Option<(&str, &str)>, count: u32, request: &[u8], flags: u8, window: u32) -> Vec<u8> {
-    let (path, mut bytes) = (format!("/etcdserverpb.{name}"), Vec::new());
+    let path = format!("/etcdserverpb.{name}");
+    let mut bytes = Vec::new();
     let fields = Vec::from_iter(frames::call(&path).into_iter().chain(field));
     for stream in (1..2 * count).step_by(2) {
         bytes.extend(frames::headers(stream, 0, &fields));

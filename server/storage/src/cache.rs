@@ -119,7 +119,8 @@ impl Cache {
 
     /// Evicts all values of a segment.
     pub fn forget(&mut self, segment: u32) {
-        let (first, last) = (number((segment, 0)), number((segment, u32::MAX)));
+        let first = number((segment, 0));
+        let last = number((segment, u32::MAX));
         self.read.forget(segment);
         let Written { room, places, values } = &mut self.written;
         let gone = places.partition_point(|place| *place < first)..places.partition_point(|place| *place <= last);
@@ -198,7 +199,8 @@ mod tests {
 
     #[test]
     fn never_exceeds_its_limit_and_gives_back_what_it_was_given() {
-        let (mut cache, value) = (Cache::new(100_000), |offset: u32| vec![offset as u8; 1 + offset as usize % 700]);
+        let mut cache = Cache::new(100_000);
+        let value = |offset: u32| vec![offset as u8; 1 + offset as usize % 700];
         for offset in 0..3_000 {
             let keep = if offset % 3 == 0 { Cache::written } else { Cache::read };
             keep(&mut cache, (1, offset), &value(offset));
@@ -228,7 +230,8 @@ mod tests {
     #[test]
     fn forgets_a_segment_and_nothing_else() {
         for keep in [Cache::written, Cache::read] {
-            let (mut cache, keys) = (Cache::new(10_000), [(1, u32::MAX), (2, 0), (2, u32::MAX), (3, 0)]);
+            let mut cache = Cache::new(10_000);
+            let keys = [(1, u32::MAX), (2, 0), (2, u32::MAX), (3, 0)];
             keys.into_iter().for_each(|key| keep(&mut cache, key, &[key.0 as u8]));
             cache.forget(2);
             assert_eq!(keys.map(|key| cache.get(key).map(|value| value[0])), [Some(1), None, None, Some(3)]);

@@ -94,7 +94,8 @@ pub trait File: Send + Sync {
     fn write_at_and_sync(&self, offset: u64, data: Bytes) -> Pending;
     /// Like [`File::write_at_and_sync`] for two writes, each with its offset. They take effect in their order.
     fn write_both_and_sync(&self, first: (u64, Bytes), second: (u64, Bytes)) -> Pending {
-        let (first, second) = (self.write_at(first.0, first.1), self.write_at_and_sync(second.0, second.1));
+        let first = self.write_at(first.0, first.1);
+        let second = self.write_at_and_sync(second.0, second.1);
         Box::pin(async {
             let synced = second.await;
             first.await.and(synced)
@@ -118,7 +119,8 @@ pub(crate) async fn read_past_errors(file: &dyn File) -> io::Result<Vec<u8>> {
     const PAGE_BYTES: usize = 4 << 10;
     /// No file of a member is this long, unless the file system has corrupted its length.
     const FILE_BYTES_MAX: u64 = 16 << 30;
-    let (len, mut all) = (file.len().await?.min(FILE_BYTES_MAX) as usize, Vec::new());
+    let len = file.len().await?.min(FILE_BYTES_MAX) as usize;
+    let mut all = Vec::new();
     all.try_reserve_exact(len)?;
     let mut failed_until = 0;
     while all.len() < len {

@@ -305,7 +305,8 @@ impl Disk for RealDisk {
         let (disk, path) = self.find(path);
         let shared = disk.clone();
         disk.run_on_pool(move |_| {
-            let (writable, create) = (mode != OpenMode::Read, mode == OpenMode::Create);
+            let writable = mode != OpenMode::Read;
+            let create = mode == OpenMode::Create;
             let file = OpenOptions::new().read(true).write(writable).create(create).mode(0o600).open(path)?;
             Ok(Arc::new(RealFile::new(shared, file, is_independent)) as Arc<dyn File>)
         })

@@ -115,7 +115,8 @@ async fn a_wait_has_the_permissions_of_its_caller_and_outlives_its_token() {
         )
         .await;
     let log_in = async |user| nobody.with("token", &nobody.token(user, "a password").await);
-    let (app, root) = (log_in("app").await, log_in("root").await);
+    let app = log_in("app").await;
+    let root = log_in("root").await;
     for method in ["Lock/Lock", "Election/Campaign", "Election/Leader", "Election/Observe"] {
         assert_eq!(app.call(method, "name: 'other'").await.unwrap_err(), "Unknown: etcdserver: permission denied");
         assert_eq!(nobody.call(method, "name: 'q'").await.unwrap_err(), "Unknown: etcdserver: user name is empty");

@@ -256,9 +256,11 @@ fn changes_of_membership_are_made_and_refused_as_by_etcd() {
     let endpoints = cluster.endpoints().join(",");
     let mut ctl = Ctl { program, cluster, endpoints };
     let (leader, ids) = everybody(&ctl);
-    let (follower, other) = ((leader + 1) % 3, (leader + 2) % 3);
+    let follower = (leader + 1) % 3;
+    let other = (leader + 2) % 3;
     let urls = |place: usize, ctl: &Ctl| format!("--peer-urls={}", ctl.cluster.nodes[place].peer);
-    let (leaders, others) = (urls(leader, &ctl), urls(other, &ctl));
+    let leaders = urls(leader, &ctl);
+    let others = urls(other, &ctl);
     let nowhere = "--peer-urls=http://127.0.0.1:1";
 
     for place in [leader, follower] {
@@ -365,7 +367,8 @@ fn everybody(ctl: &Ctl) -> (usize, Vec<String>) {
         let value = |member: &Value| field.iter().fold(member["Status"].clone(), |value, name| value[name].clone());
         status.as_array().unwrap().iter().map(|member| value(member).as_u64().unwrap()).collect()
     };
-    let (ids, leaders) = (of(&["header", "member_id"]), of(&["leader"]));
+    let ids = of(&["header", "member_id"]);
+    let leaders = of(&["leader"]);
     let leader = ids.iter().position(|id| *id == leaders[0]).expect("one of them leads");
     (leader, ids.into_iter().map(|id| format!("{id:x}")).collect())
 }

@@ -180,7 +180,8 @@ async fn http2_carries_unary_calls_large_bodies_and_streams() {
         let (response, mut sending) =
             client.clone().ready().await.unwrap().send_request(request.body(()).unwrap(), false).unwrap();
         // The member may reject a request by its head and end the stream before this. The response then still arrives.
-        let (sent, response) = (sending.send_data(body.into(), true), response.await.unwrap());
+        let sent = sending.send_data(body.into(), true);
+        let response = response.await.unwrap();
         assert!(sent.is_ok() || response.status() == 404, "{route}: {sent:?}");
         response
     };

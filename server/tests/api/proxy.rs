@@ -90,7 +90,8 @@ async fn watchers_share_one_watch_and_lose_nothing_when_members_fail_or_they_rea
 
     // The second watcher does not read until the first is far ahead of what the proxy buffers.
     drop(watches);
-    let (mut fast, mut slow) = (watch(&Rpc::to(&proxy.url), WATCH).await, watch(&Rpc::to(&proxy.url), WATCH).await);
+    let mut fast = watch(&Rpc::to(&proxy.url), WATCH).await;
+    let mut slow = watch(&Rpc::to(&proxy.url), WATCH).await;
     let first = async {
         proxy.rpc.ok("KV/Put", "key: 'a1'").await;
         while revisions(&mut fast, 1).await.last() != Some(&6) {}
@@ -180,8 +181,10 @@ async fn a_caller_gets_only_what_its_own_token_permits_even_if_the_proxy_has_roo
         )
         .await;
     let log_in = async |user| nobody.with("token", &nobody.token(user, "a password").await);
-    let (root, app) = (log_in("root").await, log_in("app").await);
-    let (mut roots, mut apps) = (watch(&root, WATCH).await, [watch(&app, WATCH).await, watch(&app, WATCH).await]);
+    let root = log_in("root").await;
+    let app = log_in("app").await;
+    let mut roots = watch(&root, WATCH).await;
+    let mut apps = [watch(&app, WATCH).await, watch(&app, WATCH).await];
     proxy.has_member_watches(2).await;
     root.script("KV/Put key: 'a' value: 'secret'\nKV/Range key: 'a' serializable: true").await;
     assert!(nobody.call("KV/Range", "key: 'a' serializable: true").await.unwrap_err().contains("user name is empty"));
@@ -265,7 +268,8 @@ async fn the_tcp_gateway_uses_a_member_again_as_soon_as_it_is_back() {
 async fn a_proxy_that_stops_ends_watches_and_waiters_with_a_status() {
     let cluster = Cluster::serving(1);
     let mut proxy = Proxy::start("grpc-proxy", &cluster, &[]).await;
-    let (rpc, mut watch) = (proxy.rpc.clone(), watch(&proxy.rpc, "create_request { key: 'l' range_end: 'm' }").await);
+    let rpc = proxy.rpc.clone();
+    let mut watch = watch(&proxy.rpc, "create_request { key: 'l' range_end: 'm' }").await;
     rpc.ok("Lock/Lock", "name: 'l'").await;
     let waiter = tokio::spawn(async move { rpc.call("Lock/Lock", "name: 'l'").await });
     revisions(&mut watch, 2).await;

@@ -33,8 +33,8 @@ impl TraceService for Collector {
 #[tokio::test(flavor = "multi_thread")]
 async fn spans_continue_the_callers_trace_and_are_flushed_at_shutdown() {
     for (rate, untraced_spans) in [(0, 0), (1_000_000, 1)] {
-        let (incoming, (exported, mut received)) =
-            (TcpIncoming::bind(([127, 0, 0, 1], 0).into()).unwrap(), mpsc::unbounded_channel());
+        let incoming = TcpIncoming::bind(([127, 0, 0, 1], 0).into()).unwrap();
+        let (exported, mut received) = mpsc::unbounded_channel();
         let mut cluster = Cluster::new(1);
         cluster.nodes[0].add("--enable-distributed-tracing");
         cluster.nodes[0].add("--distributed-tracing-service-name=store");
@@ -67,9 +67,12 @@ async fn spans_continue_the_callers_trace_and_are_flushed_at_shutdown() {
 /// Starts a member that exports to `target`, sends it the calls of `script`, and returns their first `count` child spans.
 /// In the target, `PORT` and `PATH` stand for the collector's sockets.
 async fn child_spans(program: &Path, target: &str, script: &str, count: usize) -> Vec<Span> {
-    let (mut cluster, (exported, mut received)) = (Cluster::new(1), mpsc::unbounded_channel());
-    let (tcp, path) = (TcpIncoming::bind(([127, 0, 0, 1], 0).into()).unwrap(), cluster.directory().join("collector"));
-    let (port, path) = (tcp.local_addr().unwrap().port().to_string(), path.to_str().unwrap());
+    let mut cluster = Cluster::new(1);
+    let (exported, mut received) = mpsc::unbounded_channel();
+    let tcp = TcpIncoming::bind(([127, 0, 0, 1], 0).into()).unwrap();
+    let path = cluster.directory().join("collector");
+    let port = tcp.local_addr().unwrap().port().to_string();
+    let path = path.to_str().unwrap();
     let unix = UnixListener::bind(if target.contains("abstract") { format!("\0{path}") } else { path.into() }).unwrap();
     let unix = futures_util::stream::poll_fn(move |cx| unix.poll_accept(cx).map_ok(|(stream, _)| stream).map(Some));
     let service = TraceServiceServer::new(Collector(exported));

@@ -45,8 +45,10 @@ async fn changes_denials_and_expiries_of_all_protocols_are_recorded_without_secr
         )
         .await;
     nobody.call("Auth/Authenticate", "name: 'ann' password: 'secret guess'").await.unwrap_err();
-    let (token, anns) = (nobody.token("root", "secret password").await, nobody.token("ann", "secret password").await);
-    let (root, ann) = (nobody.with("token", &token), nobody.with("token", &anns));
+    let token = nobody.token("root", "secret password").await;
+    let anns = nobody.token("ann", "secret password").await;
+    let root = nobody.with("token", &token);
+    let ann = nobody.with("token", &anns);
     ann.call("KV/Range", "key: 'a'").await.unwrap_err();
     ann.open("Watch/Watch", "create_request { key: 'w' }").await.unwrap().text().await.unwrap();
     root.script(

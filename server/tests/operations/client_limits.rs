@@ -16,7 +16,8 @@ async fn a_rule_stops_one_client_on_every_protocol_until_it_is_removed() {
     assert!(cluster.nodes[0].ends().1.contains("line 2: the rule has no limit"));
     std::fs::write(&path, "").unwrap();
     cluster.start();
-    let (endpoint, node) = (&cluster.nodes[0].endpoint.clone(), &mut cluster.nodes[0]);
+    let endpoint = &cluster.nodes[0].endpoint.clone();
+    let node = &mut cluster.nodes[0];
     let nobody = Rpc::to(endpoint);
     nobody
         .script(
@@ -29,7 +30,8 @@ async fn a_rule_stops_one_client_on_every_protocol_until_it_is_removed() {
         )
         .await;
     let token = nobody.token("ann", "the password").await;
-    let (ann, root) = (nobody.with("token", &token), nobody.with("token", &nobody.token("root", "the password").await));
+    let ann = nobody.with("token", &token);
+    let root = nobody.with("token", &nobody.token("root", "the password").await);
     let is_limited = async || ann.call("KV/Range", "key: 'k'").await.is_err_and(|error| error.contains(LIMITED));
 
     std::fs::write(&path, "user=ann calls-per-second=0\r\n").unwrap();

@@ -31,10 +31,13 @@ struct Writer {
 
 impl Writer {
     fn start(endpoints: Vec<String>) -> Writer {
-        let (stop, acknowledged) = (Arc::new(AtomicBool::new(false)), Arc::new(Mutex::new(Vec::new())));
-        let (stopped, done) = (Arc::clone(&stop), Arc::clone(&acknowledged));
+        let stop = Arc::new(AtomicBool::new(false));
+        let acknowledged = Arc::new(Mutex::new(Vec::new()));
+        let stopped = Arc::clone(&stop);
+        let done = Arc::clone(&acknowledged);
         let task = tokio::spawn(async move {
-            let (mut at, mut connected) = (0, None);
+            let mut at = 0;
+            let mut connected = None;
             for number in 0.. {
                 if stopped.load(Ordering::Relaxed) {
                     return;
@@ -429,7 +432,8 @@ async fn a_change_that_is_lost_with_its_leader_is_made_by_the_next() {
     let moved = listed(&cluster.nodes[old].endpoint, &cluster.nodes[others[0]].name, |_| true).await;
     let urls = |host: &str| [moved.peer_urls()[0].replace("127.0.0.1", host)];
     let update = |mut ctl: Client, host| {
-        let (id, urls) = (moved.id(), urls(host));
+        let id = moved.id();
+        let urls = urls(host);
         tokio::spawn(async move { ctl.member_update(id, urls).await.map(|_| ()) })
     };
 
@@ -511,7 +515,9 @@ async fn a_machine_whose_addition_was_dropped_stops_and_can_be_added_again() {
     }
     cluster.start();
     let old = leader(&cluster, 0).await;
-    let (first, second, new) = ((old + 1) % 3, (old + 2) % 3, cluster.join());
+    let first = (old + 1) % 3;
+    let second = (old + 2) % 3;
+    let new = cluster.join();
     let peer = cluster.nodes[new].peer.clone();
     hurry(&mut cluster.nodes[new]);
 
@@ -609,7 +615,8 @@ async fn an_id_is_refused_to_an_empty_disk_although_its_name_was_never_committed
 #[tokio::test]
 async fn a_learner_stays_a_learner_however_often_it_is_replaced() {
     let mut cluster = quick(1);
-    let (endpoint, place) = (cluster.nodes[0].endpoint.clone(), cluster.join());
+    let endpoint = cluster.nodes[0].endpoint.clone();
+    let place = cluster.join();
     let node = &mut cluster.nodes[place];
     let mut ctl = client(&endpoint).await;
     let mut ids = vec![ctl.member_add([node.peer.clone()], as_learner()).await.unwrap().member().unwrap().id()];

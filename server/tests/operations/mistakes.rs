@@ -184,7 +184,8 @@ async fn at_most_one_of_two_members_that_are_forced_together_serves() {
 
 #[tokio::test]
 async fn a_copy_made_of_hard_links_is_not_forced() {
-    let (mut cluster, mut spare) = (three(&server()).await, Cluster::new(1));
+    let mut cluster = three(&server()).await;
+    let mut spare = Cluster::new(1);
     kill(&mut cluster.nodes);
     output(Command::new("cp").arg("-alT").args([cluster.nodes[0].data(), spare.nodes[0].data()]));
     spare.nodes[0].add("--force-new-cluster");
@@ -207,7 +208,8 @@ async fn an_outdated_member_that_completes_a_quorum_is_not_forced() {
 
 #[tokio::test]
 async fn a_copy_at_other_urls_runs_only_as_a_cluster_of_its_own() {
-    let (mut cluster, mut spare) = (three(&server()).await, Cluster::new(1));
+    let mut cluster = three(&server()).await;
+    let mut spare = Cluster::new(1);
     cluster.nodes[2].kill();
     copy(cluster.nodes[2].data(), spare.nodes[0].data());
     start(&mut cluster.nodes[2..]);
@@ -285,7 +287,8 @@ async fn the_old_members_stop_when_they_meet_one_that_was_restored_from_a_salvag
     output(evenkeel(["util", "salvage", "--output"]).args([&file, new.data()]));
     new.wipe();
     let flag = |name: &str| new.arguments().iter().find_map(|it| it.strip_prefix(name)).unwrap().to_owned();
-    let (name, url) = (flag("--name="), flag("--initial-advertise-peer-urls="));
+    let name = flag("--name=");
+    let url = flag("--initial-advertise-peer-urls=");
     let members = format!("--initial-cluster={name}={url}");
     let flags = ["--name", &name, "--initial-advertise-peer-urls", &url, &members, "--data-dir"];
     output(evenkeel(["util", "snapshot", "restore"]).arg(&file).args(flags).arg(new.data()));
@@ -300,7 +303,8 @@ async fn a_member_without_its_checkpoint_is_not_told_that_its_directory_is_empty
     let mut cluster = three(&server()).await;
     let node = &mut cluster.nodes[0];
     node.kill();
-    let (path, aside) = (node.data().join("member/checkpoint"), node.data().with_extension("checkpoint"));
+    let path = node.data().join("member/checkpoint");
+    let aside = node.data().with_extension("checkpoint");
     std::fs::rename(&path, &aside).unwrap();
     node.start();
     assert!(!fails_with(node, "checkpoint").contains("is empty"));

@@ -38,7 +38,8 @@ fn row<'a>(report: &'a Value, table: &str, name: &str) -> &'a Value {
 async fn a_report_combines_the_members_and_continues_without_one() {
     let mut cluster = Cluster::serving(3);
     let endpoints = cluster.endpoints();
-    let (first, second) = (Rpc::to(&endpoints[0]), Rpc::to(&endpoints[1]));
+    let first = Rpc::to(&endpoints[0]);
+    let second = Rpc::to(&endpoints[1]);
     first
         .script(
             "KV/Put key: '/registry/pods/a/1' value: '12345'
@@ -93,7 +94,8 @@ async fn a_check_names_a_full_quota_a_dead_member_and_a_lost_quorum() {
         .await;
     };
     says(0, "1 more member may fail").await;
-    let (rpc, put) = (Rpc::to(endpoint), format!("key: 'k' value: '{}'", "v".repeat(300_000)));
+    let rpc = Rpc::to(endpoint);
+    let put = format!("key: 'k' value: '{}'", "v".repeat(300_000));
     while rpc.call("KV/Put", &put).await.is_ok() {}
     says(4, "Failing: writes are refused by the NOSPACE alarm").await;
     cluster.nodes[1].kill();
@@ -109,7 +111,8 @@ async fn a_check_names_a_full_quota_a_dead_member_and_a_lost_quorum() {
 #[tokio::test]
 async fn the_other_members_are_discovered_through_a_learner() {
     let mut cluster = Cluster::serving(1);
-    let (learner, voter) = (cluster.join(), cluster.nodes[0].endpoint.clone());
+    let learner = cluster.join();
+    let voter = cluster.nodes[0].endpoint.clone();
     let peer = &cluster.nodes[learner].peer;
     Rpc::to(&voter).ok("Cluster/MemberAdd", &format!("peer_urls: '{peer}' isLearner: true")).await;
     cluster.nodes[learner].start();
@@ -132,7 +135,8 @@ async fn every_kind_of_read_counts_the_size_of_its_response() {
         };
         let txn = format!("success {{ request_range {{ {key} }} }}");
         for (method, request) in [("KV/Range", &key), ("KV/RangeStream", &key), ("KV/Txn", &txn)] {
-            let (reads, sent) = (count("reads"), count("sent_bytes"));
+            let reads = count("reads");
+            let sent = count("sent_bytes");
             rpc.ok(method, request).await;
             assert_eq!(count("reads") - reads, 1, "{method}");
             assert!((bytes..bytes + 200).contains(&(count("sent_bytes") - sent)), "{method} of {bytes} bytes");
@@ -146,7 +150,8 @@ async fn a_watcher_that_does_not_read_shows_its_lag() {
     let endpoint = &cluster.nodes[0].endpoint;
     let mut unread = Rpc::to(endpoint).open("Watch/Watch", "create_request { key: '/slow/key' }").await.unwrap();
     unread.text().await.unwrap();
-    let (writer, put) = (Rpc::to(endpoint), format!("key: '/slow/key' value: '{}'", "v".repeat(200_000)));
+    let writer = Rpc::to(endpoint);
+    let put = format!("key: '/slow/key' value: '{}'", "v".repeat(200_000));
     let lag = async || row(&report(endpoint, "").await, "prefixes", "/slow/")["watchLagRevisions"].as_u64().unwrap();
     assert_eq!(lag().await, 0);
     for _ in 0..60 {
@@ -168,7 +173,8 @@ async fn keys_are_inert_text_and_the_number_of_series_is_bounded() {
             (0..100).map(|number| format!("success {{ request_put {{ key: '/registry/{batch}-{number}/k' }} }}"));
         rpc.ok("KV/Txn", &String::from_iter(puts)).await;
     }
-    let (shown, all) = (text(endpoint, "").await, report(endpoint, "").await);
+    let shown = text(endpoint, "").await;
+    let all = report(endpoint, "").await;
     let escaped = r#"/registry/\u{1b}[2J\n"\xff\u{202e}/"#;
     assert!(shown.contains(escaped) && shown.is_ascii() && !shown.contains('\x1b'), "{shown}");
     assert_eq!(json!([row(&all, "prefixes", escaped)["keys"], all["total"]["keys"]]), json!([1, 701]));

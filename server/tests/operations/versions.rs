@@ -24,8 +24,10 @@ struct Writer {
 
 impl Writer {
     fn start(endpoints: Vec<String>) -> Writer {
-        let (stop, acknowledged) = (Arc::<AtomicBool>::default(), Arc::<AtomicUsize>::default());
-        let (stopped, count) = (Arc::clone(&stop), Arc::clone(&acknowledged));
+        let stop = Arc::<AtomicBool>::default();
+        let acknowledged = Arc::<AtomicUsize>::default();
+        let stopped = Arc::clone(&stop);
+        let count = Arc::clone(&acknowledged);
         let task = tokio::spawn(async move {
             let mut client = None;
             for attempt in 0_usize.. {
@@ -70,7 +72,8 @@ impl Writer {
             let all = etcd_client::GetOptions::new().with_all_keys();
             let got = client.get("", Some(all)).await.unwrap();
             for (number, kv) in (1..=count).zip(got.kvs()) {
-                let (key, value) = (format!("{number:06}"), format!("value of {number}"));
+                let key = format!("{number:06}");
+                let value = format!("value of {number}");
                 assert_eq!((kv.key_str().unwrap(), kv.value_str().unwrap()), (&*key, &*value), "{endpoint}");
             }
             assert!(count <= got.kvs().len(), "{endpoint} has {} of {count} keys", got.kvs().len());

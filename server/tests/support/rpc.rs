@@ -70,7 +70,8 @@ impl Rpc {
         name: &str,
         requests: impl Stream<Item = DynamicMessage> + Send + 'static,
     ) -> Result<Answers, Status> {
-        let (method, mut request) = (method(name), Request::new(requests));
+        let method = method(name);
+        let mut request = Request::new(requests);
         self.metadata.iter().for_each(|(name, value)| _ = request.metadata_mut().insert(*name, value.parse().unwrap()));
         let path = format!("/{}/{}", method.parent_service().full_name(), method.name());
         let mut grpc = tonic::client::Grpc::new(self.channel.clone()).max_decoding_message_size(usize::MAX);

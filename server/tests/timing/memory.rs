@@ -37,16 +37,19 @@ async fn a_thousand_clients_leave_neither_threads_nor_memory_behind() {
         let endpoint = Endpoint::from_shared(node.endpoint.clone()).expect("a URL");
         connections.push(KvClient::new(endpoint.connect().await.expect("it serves")));
     }
-    let (begun, mut clients) = (Arc::new(AtomicUsize::new(0)), JoinSet::new());
+    let begun = Arc::new(AtomicUsize::new(0));
+    let mut clients = JoinSet::new();
     for client in 0..CLIENTS {
-        let (mut kv, begun) = (connections[client % CONNECTIONS].clone(), Arc::clone(&begun));
+        let mut kv = connections[client % CONNECTIONS].clone();
+        let begun = Arc::clone(&begun);
         clients.spawn(async move {
             loop {
                 let number = begun.fetch_add(1, Ordering::Relaxed);
                 if PUTS <= number {
                     return;
                 }
-                let (key, value) = (format!("{:04}", number % KEYS).into(), vec![b'v'; 256].into());
+                let key = format!("{:04}", number % KEYS).into();
+                let value = vec![b'v'; 256].into();
                 kv.put(PutRequest { key, value, ..PutRequest::default() }).await.expect("a put");
             }
         });
@@ -54,7 +57,8 @@ async fn a_thousand_clients_leave_neither_threads_nor_memory_behind() {
     while let Some(client) = clients.join_next().await {
         client.expect("no put fails");
     }
-    let (threads, growth) = (figure(node, "Threads"), figure(node, "VmRSS").saturating_sub(before));
+    let threads = figure(node, "Threads");
+    let growth = figure(node, "VmRSS").saturating_sub(before);
     println!("{threads} threads, {} MiB more than {}", growth >> 10, before >> 10);
     assert!(threads <= THREADS_MAX, "{threads} threads");
     assert!(growth <= GROWTH_MAX_KIB, "{growth} KiB more than before");

@@ -238,7 +238,8 @@ fn a_log_that_nobody_reads_keeps_a_member_neither_from_answering_nor_from_ending
         let count = line.split(r#""lines":"#).nth(1).and_then(|rest| rest.trim_end_matches('}').parse::<usize>().ok());
         count.unwrap_or_else(|| panic!("no number in {line}"))
     });
-    let (lost, noise) = (lost.sum::<usize>(), log.matches("ETCD_NOISE_").count());
+    let lost = lost.sum::<usize>();
+    let noise = log.matches("ETCD_NOISE_").count();
     assert!(0 < lost && noise < NOISE && NOISE <= noise + lost, "{noise} lines are there, {lost} were lost");
     assert!(log.lines().last().is_some_and(|line| line.contains("closed etcd server")), "{:?}", log.lines().last());
 }
@@ -266,7 +267,8 @@ async fn logs_that_nobody_reads_cost_three_members_no_request_and_no_leader() {
     let end = Instant::now() + LOAD;
     let load = cluster.endpoints().into_iter().cycle().take(CLIENTS).map(async |endpoint| {
         let mut client = etcd_client::Client::connect([endpoint], None).await.expect("it serves");
-        let (mut terms, mut took) = (Vec::new(), Vec::new());
+        let mut terms = Vec::new();
+        let mut took = Vec::new();
         while Instant::now() < end {
             let asked = Instant::now();
             let answer = client.put("key", "value", None).await.expect("no request fails");
@@ -276,7 +278,8 @@ async fn logs_that_nobody_reads_cost_three_members_no_request_and_no_leader() {
         (terms, took)
     });
     let (terms, took): (Vec<_>, Vec<_>) = futures_util::future::join_all(load).await.into_iter().unzip();
-    let (terms, mut took) = (terms.concat(), took.concat());
+    let terms = terms.concat();
+    let mut took = took.concat();
     took.sort_unstable();
     println!("{} writes, median {:?}, longest {:?}", took.len(), took[took.len() / 2], took[took.len() - 1]);
     assert!(terms.iter().all(|term| *term == terms[0]), "another leader was elected");
@@ -360,7 +363,8 @@ impl Manager {
 
     /// Everything up to the first message with `text`.
     fn until(&self, text: &str) -> String {
-        let (mut all, deadline) = (String::new(), Instant::now() + TIMEOUT);
+        let mut all = String::new();
+        let deadline = Instant::now() + TIMEOUT;
         while !all.contains(text) {
             let message = self.next(deadline.saturating_duration_since(Instant::now()).max(LOOK_AGAIN));
             all += &message.unwrap_or_else(|| panic!("no {text:?} in time: {all}"));
@@ -446,7 +450,8 @@ fn the_last_words_before_a_crash_wait_for_a_reader() {
 fn a_member_with_a_stuck_task_gives_no_sign_of_life() {
     let stuck = |(point, how, task): (&str, &str, &str)| {
         let cluster = with_failpoints();
-        let (manager, place) = (Manager::new(&cluster, "manager"), cluster.directory().join("place"));
+        let manager = Manager::new(&cluster, "manager");
+        let place = cluster.directory().join("place");
         let server = Server::start(&cluster.nodes[0], |command| {
             manager.supervise(command, 100_000);
             command.env("EVENKEEL_STAND_AT", &place);

@@ -49,7 +49,8 @@ async fn fill(endpoint: &str) {
     let next = Arc::new(AtomicUsize::new(0));
     let mut writers = JoinSet::new();
     for _ in 0..32 {
-        let (mut client, next) = (client.clone(), Arc::clone(&next));
+        let mut client = client.clone();
+        let next = Arc::clone(&next);
         writers.spawn(async move {
             loop {
                 let number = next.fetch_add(1, Ordering::Relaxed);
@@ -100,7 +101,8 @@ impl Others {
     /// One client: it writes, reads, keeps a lease alive, and writes where a value is the expected one.
     async fn ask(&self, number: usize, endpoint: &str) {
         let channel = channel(endpoint);
-        let (mut kv, mut leases) = (KvClient::new(channel.clone()), LeaseClient::new(channel));
+        let mut kv = KvClient::new(channel.clone());
+        let mut leases = LeaseClient::new(channel);
         let granted = pb::LeaseGrantRequest { ttl: 60, id: 0 };
         let lease = leases.lease_grant(granted).await.expect("a lease").into_inner().id;
         self.begun.wait().await;
@@ -143,7 +145,8 @@ fn put_if_unchanged(key: String) -> pb::TxnRequest {
 
 async fn list(mut client: KvClient<Channel>, number: usize) -> Duration {
     let key = |number: usize| format!("list/{number:05}").into();
-    let (from, to) = (number * PER_LIST, (number + 1) * PER_LIST);
+    let from = number * PER_LIST;
+    let to = (number + 1) * PER_LIST;
     let range = pb::RangeRequest { key: key(from), range_end: key(to), ..Default::default() };
     let began = Instant::now();
     let answer = client.range(range).await.expect("a list").into_inner();
@@ -166,9 +169,11 @@ async fn only_who_lists_cold_values_waits_for_a_slow_disk() {
     cluster.start();
     let before = standing(&cluster).await;
 
-    let (begun, over) = (Barrier::new(OTHERS + 1), AtomicBool::default());
+    let begun = Barrier::new(OTHERS + 1);
+    let over = AtomicBool::default();
     let others = Arc::new(Others { begun, over, compared: AtomicUsize::default(), worst: Mutex::default() });
-    let (mut asking, mut listing) = (JoinSet::new(), JoinSet::new());
+    let mut asking = JoinSet::new();
+    let mut listing = JoinSet::new();
     for (number, endpoint) in cluster.endpoints().into_iter().cycle().take(OTHERS).enumerate() {
         let others = Arc::clone(&others);
         asking.spawn(async move { others.ask(number, &endpoint).await });

@@ -87,7 +87,8 @@ async fn leader_with_a_full_disk_hands_over_and_no_call_fails() {
     let disk = SmallDisk::under(&mut cluster.nodes[0], &directory);
     cluster.start();
     let endpoints = cluster.endpoints();
-    let (first, pid) = (status(&endpoints[0]).await, cluster.nodes[0].pid());
+    let first = status(&endpoints[0]).await;
+    let pid = cluster.nodes[0].pid();
     for endpoint in &endpoints[1..] {
         if id(&status(endpoint).await) == first.leader {
             let order = MoveLeaderRequest { target_id: id(&first) };
@@ -134,7 +135,8 @@ async fn leader_with_a_full_disk_hands_over_and_no_call_fails() {
     .await;
     assert!(page(&endpoints[0], "/health").contains("\"true\""));
     assert_eq!(cluster.nodes[0].pid(), pid);
-    let (slowest, failed) = (*load.slowest.lock().unwrap(), load.failed.lock().unwrap());
+    let slowest = *load.slowest.lock().unwrap();
+    let failed = load.failed.lock().unwrap();
     println!("{} MiB written, the slowest call took {slowest:?}", load.bytes.load(Ordering::Relaxed) >> 20);
     assert!(failed.is_empty(), "{failed:#?}");
     assert!(slowest < CALL_MAX, "{slowest:?}");
@@ -167,7 +169,8 @@ async fn writes_are_refused_only_while_a_majority_is_full() {
         assert_eq!(get(endpoint, "before", true).await.expect("a serializable read"), 1);
         let refuses = |written: Result<(), Status>| written.is_err_and(|error| error.code() == Code::ResourceExhausted);
         until("it refuses, too", async || refuses(put(endpoint, "during", 10).await)).await;
-        let (began, written) = (Instant::now(), put(endpoint, "during", 10).await);
+        let began = Instant::now();
+        let written = put(endpoint, "during", 10).await;
         assert_eq!(written.expect_err("there is no room").code(), Code::ResourceExhausted, "{endpoint}");
         assert!(began.elapsed() < Duration::from_secs(2), "it was answered at once");
     }

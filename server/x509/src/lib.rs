@@ -62,7 +62,8 @@ impl<T> Drop for Owned<T> {
 
 /// Parses a certificate, and drops the extensions with the `ignored` IDs. Its signature is still verified against `der`.
 fn parse(der: &[u8], ignored: &[i32]) -> Result<Owned<ffi::X509>, Error> {
-    let (mut start, len) = (der.as_ptr(), c_long::try_from(der.len()).unwrap_or(0));
+    let mut start = der.as_ptr();
+    let len = c_long::try_from(der.len()).unwrap_or(0);
     // SAFETY: `start` points to `len` readable bytes, which AWS-LC copies.
     let certificate = Owned::new(unsafe { ffi::d2i_X509(std::ptr::null_mut(), &mut start, len) }, ffi::X509_free)?;
     for id in ignored {
@@ -79,7 +80,8 @@ fn parse(der: &[u8], ignored: &[i32]) -> Result<Owned<ffi::X509>, Error> {
 /// Parses the certificate of a CA. As in Go, a name constraint on the URIs or email addresses of `example.org` also applies
 /// to its subdomains. RFC 5280 writes that as `.example.org`, so this adds such a constraint.
 fn parse_ca(der: &[u8]) -> Result<Owned<ffi::X509>, Error> {
-    let (ca, mut critical) = (parse(der, &IGNORED_IN_CA)?, 0);
+    let ca = parse(der, &IGNORED_IN_CA)?;
+    let mut critical = 0;
     // SAFETY: `constraints` is a decoded copy of the extension, and owns its subtrees, including the added ones. A new
     // subtree has an empty name, which takes ownership of the string. A missing list is null, and has no elements.
     unsafe {
@@ -88,7 +90,8 @@ fn parse_ca(der: &[u8]) -> Result<Owned<ffi::X509>, Error> {
         let Ok(constraints) = Owned::new(found.cast(), ffi::NAME_CONSTRAINTS_free) else { return Ok(ca) };
         for subtrees in [(*constraints.get()).permittedSubtrees, (*constraints.get()).excludedSubtrees] {
             for index in 0..ffi::OPENSSL_sk_num(subtrees.cast()) {
-                let (subtree, mut kind) = (ffi::OPENSSL_sk_value(subtrees.cast(), index), 0);
+                let subtree = ffi::OPENSSL_sk_value(subtrees.cast(), index);
+                let mut kind = 0;
                 let name =
                     ffi::GENERAL_NAME_get0_value((*subtree.cast::<ffi::GENERAL_SUBTREE>()).base, &mut kind).cast();
                 if ![ffi::GEN_URI, ffi::GEN_EMAIL].contains(&kind) || ffi::ASN1_STRING_length(name) <= 0 {
@@ -99,15 +102,17 @@ fn parse_ca(der: &[u8]) -> Result<Owned<ffi::X509>, Error> {
                 if domain.starts_with(b".") || domain.contains(&b'@') {
                     continue;
                 }
-                let (dotted, added, text) =
-                    ([b".", domain].concat(), ffi::GENERAL_SUBTREE_new(), ffi::ASN1_IA5STRING_new());
+                let dotted = [b".", domain].concat();
+                let added = ffi::GENERAL_SUBTREE_new();
+                let text = ffi::ASN1_IA5STRING_new();
                 assert!(!added.is_null() && !text.is_null(), "out of memory");
                 assert_eq!(ffi::ASN1_STRING_set(text, dotted.as_ptr().cast(), dotted.len() as _), 1, "out of memory");
                 ffi::GENERAL_NAME_set0_value((*added).base, kind, text.cast());
                 assert_ne!(ffi::OPENSSL_sk_push(subtrees.cast(), added.cast()), 0, "out of memory");
             }
         }
-        let (id, replace) = (ffi::NID_name_constraints, ffi::X509V3_ADD_REPLACE as _);
+        let id = ffi::NID_name_constraints;
+        let replace = ffi::X509V3_ADD_REPLACE as _;
         if ffi::X509_add1_ext_i2d(ca.get(), id, constraints.get().cast(), critical, replace) != 1 {
             return Err(Error::Invalid("malformed name constraints"));
         }
@@ -174,7 +179,8 @@ fn link(certificate: &Owned<ffi::X509>, own: usize, issuer: usize) -> Result<(),
             (ffi::NID_authority_key_identifier, authority.get().cast(), (*authority.get()).keyid, issuer),
         ] {
             let old = ffi::X509_get_ext(certificate.get(), ffi::X509_get_ext_by_NID(certificate.get(), id, -1));
-            let (critical, bytes) = (ffi::X509_EXTENSION_get_critical(old), position.to_be_bytes());
+            let critical = ffi::X509_EXTENSION_get_critical(old);
+            let bytes = position.to_be_bytes();
             if identifier.is_null()
                 || ffi::ASN1_OCTET_STRING_set(identifier, bytes.as_ptr(), bytes.len() as _) != 1
                 || ffi::X509_add1_ext_i2d(certificate.get(), id, value, critical, ffi::X509V3_ADD_REPLACE as _) != 1
@@ -193,7 +199,8 @@ fn verify_chain(
     now: i64,
     is_path: bool,
 ) -> Result<Vec<usize>, Error> {
-    let (leaf, anchor) = (parse(leaf, &IGNORED_IN_LEAF)?, parse_ca(anchor)?);
+    let leaf = parse(leaf, &IGNORED_IN_LEAF)?;
+    let anchor = parse_ca(anchor)?;
     let intermediates = intermediates.iter().map(|der| parse_ca(der)).collect::<Result<Vec<_>, _>>()?;
     if is_path {
         for (at, certificate) in [&leaf].into_iter().chain(&intermediates).chain([&anchor]).enumerate() {

@@ -311,7 +311,8 @@ impl Availability {
             let ready = settled.max(standing.since_nanos + self.elections());
             let overdue = ready.max(last.nanos) + SERVE_GRACE_NANOS < at.nanos;
             if self.votes(*member) && standing.up && !trial.served && tried_enough && overdue {
-                let (seconds, what) = (seconds_since(healed_at, at), asked.word());
+                let seconds = seconds_since(healed_at, at);
+                let what = asked.word();
                 let message =
                     format!("{member} has served no {what} in the {seconds:.1} s since all faults were healed");
                 let related = [Related::Member(*member), Related::Moment(healed_at), Related::Moment(first)];

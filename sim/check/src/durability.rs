@@ -123,7 +123,8 @@ impl Durability {
     /// Creates the checker for a cluster with this many initial voters.
     pub fn new(voters: usize) -> Self {
         let configurations = Configurations::new(Configuration::bootstrap(voters));
-        let (safe, committed) = (Index(0), Index(0));
+        let safe = Index(0);
+        let committed = Index(0);
         Durability { configurations, logs: BTreeMap::new(), makers: VecDeque::new(), shown: 0, safe, committed }
     }
 
@@ -374,7 +375,8 @@ impl Durability {
             );
             return Err(fail(at, member, message));
         }
-        let (end, end_term) = (found.last_index.0, found.last_term);
+        let end = found.last_index.0;
+        let end_term = found.last_term;
         if std::mem::take(&mut log.may_lose_tail) {
             log.lost.extend((end + 1..=log.durable.last()).filter_map(|index| Some((index, log.durable.get(index)?))));
             log.placed.restart(end);
@@ -399,7 +401,8 @@ impl Durability {
             // An unsynced write or snapshot from a newer leader replaced entries that the checker no longer tracks.
             log.restart_durable(end, end_term);
         }
-        let (last, durable) = (found.last_index.0, Index(log.durable.last()));
+        let last = found.last_index.0;
+        let durable = Index(log.durable.last());
         if last < durable.0 {
             let message =
                 format!("restarts with a log that ends at {}, but entry {durable} was durable", found.last_index);

@@ -45,7 +45,8 @@ pub fn agree(at: Moment, answers: &[HashKv]) -> Verdict {
         let earlier = first.entry((answer.revision, answer.compacted)).or_insert(answer);
         if earlier.hash != answer.hash {
             let HashKv { member, revision, compacted, hash } = answer;
-            let (other, others) = (earlier.member, earlier.hash);
+            let other = earlier.member;
+            let others = earlier.hash;
             let message = format!(
                 "HashKV at {revision} with compact revision {compacted} is {hash:08x} on {member} and {others:08x} on \
                  {other}"

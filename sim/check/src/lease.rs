@@ -475,7 +475,8 @@ impl Leases {
         let excuse = (!is_same || 0 < lease.revokes_open).then_some(Cause::UnknownOutcome);
         let is_judged = !lease.was_revoked && self.excuses.judges("lease: early expiry", excuse);
         if is_judged && at.nanos < self.shortest(lease, lease.confirmed) {
-            let (ttl, confirmed) = (lease.shortest, lease.confirmed);
+            let ttl = lease.shortest;
+            let confirmed = lease.confirmed;
             let message = format!(
                 "{how}, but its TTL of {ttl} s, counted from {confirmed}, had not elapsed and no client revoked it"
             );

@@ -66,7 +66,8 @@ impl Histories {
     /// Begins a history with the data of `source`, and returns the lineage of its first directory.
     pub fn begin(&mut self, origin: Origin, source: Option<Lineage>, is_rehearsal: bool) -> Lineage {
         let keys = source.map(|source| self.0[source.history].keys_up_to(source.revision)).unwrap_or_default();
-        let (parent, revision) = (source.map(|it| it.history), source.map_or(0, |it| it.revision));
+        let parent = source.map(|it| it.history);
+        let revision = source.map_or(0, |it| it.revision);
         self.0.push(History { origin, parent, is_rehearsal, revision, keys, ..History::default() });
         Lineage { history: self.0.len() - 1, revision, ..Lineage::default() }
     }
@@ -217,7 +218,8 @@ mod tests {
         for (key, meets, is_explained) in [("a", true, true), ("a", false, false), ("b", true, false)] {
             let mut histories = Histories::default();
             let own = restored(&mut histories, "a").history;
-            let (mut twin, leader) = (restored(&mut histories, key), restored(&mut histories, key));
+            let mut twin = restored(&mut histories, key);
+            let leader = restored(&mut histories, key);
             if meets {
                 histories.run_together(twin.history, own);
             }

@@ -160,7 +160,8 @@ impl Locks {
         if self.earlier.contains(&lease) {
             return Ok(());
         }
-        let (session, model) = (self.sessions.entry(lease).or_default(), truth.model());
+        let session = self.sessions.entry(lease).or_default();
+        let model = truth.model();
         let is_known = |revision: Revision| (model.oldest()..=model.head()).contains(&revision);
         if let Acquired(.., revision) | Fenced(.., revision) | Released(_, revision) | Leader(.., revision) = event {
             // Writes whose outcomes are unknown can keep the reference model from reaching a revision.

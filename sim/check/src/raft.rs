@@ -405,7 +405,8 @@ impl Raft {
     /// Checks an entry that the member applied.
     pub fn applied(&mut self, at: Moment, member: MemberId, index: Index, term: Term) -> Verdict {
         self.configurations.applied(index, term);
-        let (known, last) = (self.committed.get(index.0), self.committed.last());
+        let known = self.committed.get(index.0);
+        let last = self.committed.last();
         let incarnation = self.incarnation(member);
         let related = [Related::Index(index)];
         if let Some(applied) = incarnation.applied

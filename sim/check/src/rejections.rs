@@ -245,7 +245,8 @@ impl Rejections {
             Observation::StateReplaced { member, .. } => self.excuses.grant(Cause::Snapshot, member.into(), now),
             Observation::Applied { member, ref applied } => _ = self.revisions.insert(member, applied.revision),
             Observation::Call { op, member, ref request, .. } => {
-                let (cost, revision) = (quota::cost(request), self.revisions.get(&member).copied().unwrap_or_default());
+                let cost = quota::cost(request);
+                let revision = self.revisions.get(&member).copied().unwrap_or_default();
                 self.costs = (self.costs.0 + cost.unwrap_or(0), self.costs.1.max(cost.unwrap_or(0)));
                 self.calls.insert(op, (member, now, cost, revision));
             }

@@ -617,7 +617,8 @@ impl Checkers {
         self.availability.applied(applied.index, applied.term);
         self.ask(raft::NAME, |all| all.raft.applied(at, member, applied.index, applied.term));
         if let Some(hash) = applied.hash {
-            let (index, revision) = (applied.index, applied.revision);
+            let index = applied.index;
+            let revision = applied.revision;
             self.ask(state_hash::NAME, |all| all.state_hash.holds(at, member, index, revision, hash));
         }
         self.consult(locks::NAME, |all| all.locks.writes.applied(at, applied));
@@ -642,7 +643,8 @@ impl Checkers {
             self.ask(linearizable::NAME, |all| all.linearizable.watched(at, revision, seen));
         }
         self.ask(watch::NAME, |all| {
-            let (watches, truth) = (&mut all.watches, &all.linearizable);
+            let watches = &mut all.watches;
+            let truth = &all.linearizable;
             let head = truth.model().head();
             match observation {
                 WatchOpen { watch, stream, member, request, resumes } => {

@@ -557,7 +557,8 @@ impl Watches {
             }
             let due = |revision| truth.first_seen(revision).nanos.saturating_add(late) <= at.nanos;
             if let Some(write) = watch.first_missing(truth, due) {
-                let (revision, lost) = (write.0, watch.next < watch.compacted_at_open);
+                let revision = write.0;
+                let lost = watch.next < watch.compacted_at_open;
                 let end =
                     if lost { " and was not cancelled either, even though its next revision is compacted" } else { "" };
                 let message = format!("never received {:?} at {revision}{end}", write.1);

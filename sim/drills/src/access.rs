@@ -101,7 +101,8 @@ pub async fn user_mistakes(side: &SideCluster<'_>) -> Result<(), String> {
     let status = cluster.retry("`auth status`", || root.auth_status()).await?;
     require_equal("the status of authentication", (status.enabled(), status.auth_revision()), (true, revision))?;
     cluster.require_metrics(0, &[("etcd_debugging_auth_revision", revision)])?;
-    let (users, roles) = (root.user_list().await.must_succeed("`user list`")?, root.role_list().await);
+    let users = root.user_list().await.must_succeed("`user list`")?;
+    let roles = root.role_list().await;
     require_equal("the list of users", users.users().join(" "), format!("{USER} bob {ROOT}"))?;
     require_equal("the list of roles", roles.must_succeed("`role list`")?.roles().join(" "), "kept revoked".into())?;
     let user = cluster.client_with(0, |options| options.with_user(USER, "x".repeat(72)));
@@ -129,7 +130,8 @@ pub async fn restricted_user(side: &SideCluster<'_>) -> Result<(), String> {
     };
     let mut granted: Vec<(PermissionType, Range<u64>)> = Vec::new();
     for kind in [PermissionType::Read, PermissionType::Write, PermissionType::Readwrite, PermissionType::Readwrite] {
-        let (role, keys) = (format!("role{}", granted.len()), span(2));
+        let role = format!("role{}", granted.len());
+        let keys = span(2);
         root.role_add(&role).await.must_succeed("`role add`")?;
         let permission = Permission::new(kind, key(keys.start)).with_range_end(key(keys.end));
         root.role_grant_permission(&role, permission).await.must_succeed("`role grant-permission`")?;
@@ -139,16 +141,23 @@ pub async fn restricted_user(side: &SideCluster<'_>) -> Result<(), String> {
     let covers = |other: PermissionType, mut keys: Range<u64>| {
         keys.all(|number| granted.iter().any(|(kind, span)| *kind != other && span.contains(&number)))
     };
-    let (may_read, may_write) = (|keys| covers(PermissionType::Write, keys), |keys| covers(PermissionType::Read, keys));
+    let may_read = |keys| covers(PermissionType::Write, keys);
+    let may_write = |keys| covers(PermissionType::Read, keys);
 
     let user = cluster.client_with(follower, |options| options.with_user(USER, PASSWORD));
     let root_on_follower = cluster.client_with(follower, |options| options.with_user(ROOT, PASSWORD));
     for turn in 0..4 * KINDS {
-        let (keys, other) = (span(3), span(1));
-        let (first, end, one) = (key(keys.start), key(keys.end), key(other.start));
-        let (reads, writes) = (may_read(keys.clone()), may_write(keys.clone()));
-        let (reads_one, writes_one) = (may_read(other.clone()), may_write(other.clone()));
-        let (get, delete) = (GetOptions::new().with_range(end.clone()), DeleteOptions::new().with_range(end.clone()));
+        let keys = span(3);
+        let other = span(1);
+        let first = key(keys.start);
+        let end = key(keys.end);
+        let one = key(other.start);
+        let reads = may_read(keys.clone());
+        let writes = may_write(keys.clone());
+        let reads_one = may_read(other.clone());
+        let writes_one = may_write(other.clone());
+        let get = GetOptions::new().with_range(end.clone());
+        let delete = DeleteOptions::new().with_range(end.clone());
         let lease = root.lease_grant(100, None).await.must_succeed("`lease grant`")?.id();
         let attached = Some(PutOptions::new().with_lease(lease));
         root.put(one.clone(), "", attached.clone()).await.must_succeed("root's put")?;
@@ -202,7 +211,8 @@ pub async fn restricted_user(side: &SideCluster<'_>) -> Result<(), String> {
 pub async fn expired_tokens(side: &SideCluster<'_>) -> Result<(), String> {
     const TTL: Duration = Duration::from_secs(4);
     let mut cluster = DrillCluster::bootstrap(side, 1, |config| config.auth.token_ttl = TTL).await?;
-    let (root, anonymous) = (secure(&cluster).await?, cluster.client(0));
+    let root = secure(&cluster).await?;
+    let anonymous = cluster.client(0);
     for tokens in [Tokens::Jwt(Default::default()), Tokens::Simple] {
         let is_extended = tokens == Tokens::Simple;
         cluster.power_off(0);
@@ -241,12 +251,14 @@ pub async fn expired_tokens(side: &SideCluster<'_>) -> Result<(), String> {
 /// leader may be retried.
 pub async fn failed_logins(side: &SideCluster<'_>) -> Result<(), String> {
     let mut cluster = DrillCluster::bootstrap(side, 2, |_| {}).await?;
-    let (client, mut failures) = (cluster.client(0), 0);
+    let client = cluster.client(0);
+    let mut failures = 0;
     secure(&cluster).await?;
     // Several clients at one address may each repeat an outdated password.
     let outdated = 2 + side.below("passwords", 4);
     for (name, is_guessing) in [(USER, true), (ROOT, false)] {
-        let (began, mut attempts) = (cluster.now(), 0);
+        let began = cluster.now();
+        let mut attempts = 0;
         let last = loop {
             let password = format!("guess {}", if is_guessing { attempts } else { attempts % outdated });
             match log_in(&client, name, &password).await {
@@ -283,7 +295,8 @@ pub async fn failed_logins(side: &SideCluster<'_>) -> Result<(), String> {
 /// A watcher whose permission is revoked is canceled at its next event. The other watchers of its stream continue.
 pub async fn revoked_watch(side: &SideCluster<'_>) -> Result<(), String> {
     let cluster = DrillCluster::bootstrap(side, 1, |_| {}).await?;
-    let (root, revoked) = (secure(&cluster).await?, side.below("key", 2));
+    let root = secure(&cluster).await?;
+    let revoked = side.below("key", 2);
     root.role_add("reader").await.must_succeed("`role add`")?;
     root.user_grant_role(USER, "reader").await.must_succeed("`user grant-role`")?;
     let user = cluster.client_with(0, |options| options.with_user(USER, PASSWORD));
@@ -325,7 +338,8 @@ pub async fn discarded_auth_change(side: &SideCluster<'_>) -> Result<(), String>
     cluster.start(old, |_| {}).await?;
     cluster.require_keys(old, 1).await?;
     cluster.isolate(old);
-    let (client, local) = (cluster.client(old), GetOptions::new().with_serializable());
+    let client = cluster.client(old);
+    let local = GetOptions::new().with_serializable();
     cluster
         .promptly("a serializable read on a member that had caught up", client.get(key(0), Some(local)))
         .await

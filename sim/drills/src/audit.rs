@@ -47,7 +47,8 @@ pub async fn data_audit(side: &SideCluster<'_>) -> Result<(), String> {
     cluster.leader_first().await?;
     let client = cluster.client(0);
     let lease = client.lease_grant(1_000, None).await.must_succeed("`lease grant`")?.id();
-    let (mut history, newest) = (Vec::<Row>::new(), 20 + side.below("revisions", 20) as i64);
+    let mut history = Vec::<Row>::new();
+    let newest = 20 + side.below("revisions", 20) as i64;
     for revision in 2..=newest {
         // The first key is never deleted, because etcd hashes a store without live keys differently.
         let number = if revision == 2 { KEYS } else { side.below("key", KEYS) };

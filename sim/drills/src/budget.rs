@@ -23,7 +23,8 @@ pub async fn full_pool(side: &SideCluster<'_>) -> Result<(), String> {
     const CLOSED_CONNECTIONS: &str = "evenkeel_connections_closed_total";
     let flags = |config: &mut Config| (config.capacity.bytes_in_flight, config.value_cache_bytes) = (4 * POOL, 0);
     let cluster = DrillCluster::bootstrap(side, 1, flags).await?;
-    let (client, size) = (cluster.client(0), 70_000 + side.below("size", 30_000) as usize);
+    let client = cluster.client(0);
+    let size = 70_000 + side.below("size", 30_000) as usize;
     client.put("large", vec![b'.'; size], None).await.must_succeed("a put")?;
 
     cluster.disk(0).set_faults(|faults| faults.slow_read = Some(2 * REACTION..REACTION * 21 / 10));
@@ -70,7 +71,8 @@ pub async fn clogged_watches(side: &SideCluster<'_>) -> Result<(), String> {
     const LIMIT: u64 = 32 << 10;
     let cluster =
         DrillCluster::bootstrap(side, 1, |config| config.capacity.bytes_per_connection = 8 * LIMIT as usize).await?;
-    let (client, mut watcher) = (cluster.client(0), SlowClient::connect(&cluster, 1_000).await?);
+    let client = cluster.client(0);
+    let mut watcher = SlowClient::connect(&cluster, 1_000).await?;
     for number in 0..3 {
         watcher.call("Watch/Watch", &watch(&key(number))).await?;
     }
@@ -87,7 +89,8 @@ pub async fn clogged_watches(side: &SideCluster<'_>) -> Result<(), String> {
     }
 
     client.put("other", "", None).await.must_succeed("a put")?;
-    let (began, mut resets) = (cluster.now(), 0);
+    let began = cluster.now();
+    let mut resets = 0;
     let delivered = async {
         loop {
             match watcher.peer.read().await.ok_or(CLOSED)? {
@@ -107,11 +110,13 @@ pub async fn crowded_budget(side: &SideCluster<'_>) -> Result<(), String> {
     const BUDGET: u64 = 1 << 20;
     const SHARE_MIN: u64 = 64 << 10;
     let cluster = DrillCluster::bootstrap(side, 1, |config| config.capacity.bytes_in_flight = BUDGET as usize).await?;
-    let (size, mut writers) = (10_000 + side.below("size", 4_000), Vec::new());
+    let size = 10_000 + side.below("size", 4_000);
+    let mut writers = Vec::new();
     for _ in 0..6 {
         // An eighth of the budget is for backups, and another for the minimum shares.
         let used = || cluster.metrics(0).limits.bytes_in_flight.used.get() as u64;
-        let (free, mut writer) = ((BUDGET * 3 / 4).saturating_sub(used()), SlowClient::connect(&cluster, 0).await?);
+        let free = (BUDGET * 3 / 4).saturating_sub(used());
+        let mut writer = SlowClient::connect(&cluster, 0).await?;
         for _ in 0..free.max(2 * SHARE_MIN) / size {
             writer.leave_unfinished(size + 1, size).await?;
             // A connection learns its share once per turn, so requests that arrive together could exceed it.
@@ -133,10 +138,12 @@ pub async fn distant_client(side: &SideCluster<'_>) -> Result<(), String> {
     const HELD_MAX: u64 = 1 << 20;
     let flags = |config: &mut Config| config.capacity.bytes_per_connection = 16 * HELD_MAX as usize;
     let cluster = DrillCluster::bootstrap(side, 1, flags).await?;
-    let (mut writer, size) = (SlowClient::connect_from_afar(&cluster).await?, 100_000 + side.below("size", 20_000));
+    let mut writer = SlowClient::connect_from_afar(&cluster).await?;
+    let size = 100_000 + side.below("size", 20_000);
     // Returns the new initial windows, and whether the stream has got a window of its own.
     let reaction = async |writer: &mut SlowClient<'_>, stream: u32| {
-        let (mut windows, mut is_admitted) = (Vec::new(), false);
+        let mut windows = Vec::new();
+        let mut is_admitted = false;
         while let Some(Frame { kind, flags, stream: target, payload }) = writer.next_frame().await? {
             is_admitted |= kind == WINDOW_UPDATE && target == stream;
             if kind == SETTINGS && flags != ACK {

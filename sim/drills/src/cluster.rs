@@ -87,7 +87,8 @@ impl<'a> DrillCluster<'a> {
 
     /// This is not generic, so that it is compiled once and not for every drill.
     async fn bootstrap_with(side: &'a SideCluster<'a>, configs: Vec<Config>) -> Result<Self, String> {
-        let (mut cluster, size) = (DrillCluster { side, members: Vec::new(), history: Arc::default() }, configs.len());
+        let mut cluster = DrillCluster { side, members: Vec::new(), history: Arc::default() };
+        let size = configs.len();
         for (machine, config) in MACHINES.into_iter().zip(configs) {
             let id = NodeId(initial_members(&config).map_err(|error| error.to_string())?.0.member);
             cluster.prepare(machine, id, config);
@@ -125,8 +126,10 @@ impl<'a> DrillCluster<'a> {
 
     /// Runs `member add` for the next machine, and prepares its flags. It gets the limits of the first member.
     pub async fn add_member(&mut self, through: usize, is_learner: bool) -> Result<(), String> {
-        let (size, client) = (self.members.len() + 1, self.client(through));
-        let (machine, limits) = (MACHINES[size - 1], self.members[0].config.limits);
+        let size = self.members.len() + 1;
+        let client = self.client(through);
+        let machine = MACHINES[size - 1];
+        let limits = self.members[0].config.limits;
         let mut config = Config { initial_cluster_state: ClusterState::Existing, limits, ..self.side.config(machine) };
         config.initial_cluster.truncate(size);
         let options = is_learner.then(|| MemberAddOptions::new().with_is_learner());
@@ -163,9 +166,11 @@ impl<'a> DrillCluster<'a> {
 
     /// Downloads a snapshot file. Returns it with the storage version that the member has stated.
     pub async fn backup(&self, member: usize) -> evenkeel_client::Result<(String, Bytes)> {
-        let (client, call) = (self.client(member), Call::read("/etcdserverpb.Maintenance/Snapshot"));
-        let ((requests, mut chunks), mut version, mut file) =
-            (client.channel().stream(&call).await?, String::new(), Vec::new());
+        let client = self.client(member);
+        let call = Call::read("/etcdserverpb.Maintenance/Snapshot");
+        let (requests, mut chunks) = client.channel().stream(&call).await?;
+        let mut version = String::new();
+        let mut file = Vec::new();
         requests.send(&pb::SnapshotRequest {})?;
         requests.finish();
         while let Some(chunk) = chunks.message::<pb::SnapshotResponse>().await? {
@@ -200,7 +205,8 @@ impl<'a> DrillCluster<'a> {
 
     /// Starts a member, and crashes it after a random number of changes to its list of files, or else once it has started.
     pub async fn crash_during_start(&mut self, member: usize) -> Result<(), String> {
-        let (side, disk) = (self.side, self.disk(member).clone());
+        let side = self.side;
+        let disk = self.disk(member).clone();
         let files_change = async {
             for _ in 0..=side.below("changes", FILE_CHANGES_MAX) {
                 let before = disk.files();
@@ -274,7 +280,8 @@ impl<'a> DrillCluster<'a> {
 
     /// Returns the file and the offset of each copy of a value on the member's disk.
     pub fn copies(&self, member: usize, value: &str) -> Vec<(String, u64)> {
-        let (disk, mut copies) = (self.disk(member), Vec::new());
+        let disk = self.disk(member);
+        let mut copies = Vec::new();
         for (file, len) in disk.files() {
             let bytes = disk.peek(&file, 0, len.min(SEARCHED_BYTES) as usize).unwrap_or_default();
             let offsets = (0..).zip(bytes.windows(value.len())).filter(|(_, window)| *window == value.as_bytes());

@@ -33,7 +33,8 @@ struct Transcript {
 
 /// Reads until the member closes the connection, or for at most `limit`.
 async fn listen(side: &SideCluster<'_>, peer: &mut Peer, acknowledges: bool, limit: Duration) -> Transcript {
-    let (time, mut transcript) = (side.nemesis.run_log.time(), Transcript::default());
+    let time = side.nemesis.run_log.time();
+    let mut transcript = Transcript::default();
     let began = time.now();
     let reading = async {
         while let Some(Frame { kind, flags, payload, .. }) = peer.read().await {
@@ -81,7 +82,8 @@ pub async fn silent_clients(side: &SideCluster<'_>) -> Result<(), String> {
     cluster.power_off(0);
     cluster.start(0, |it| (it.grpc_keepalive_interval, it.grpc_keepalive_timeout) = (interval, timeout)).await?;
     cluster.require_keys(0, 0).await?;
-    let (mut deaf, mut idle) = (greeted(&cluster).await?, greeted(&cluster).await?);
+    let mut deaf = greeted(&cluster).await?;
+    let mut idle = greeted(&cluster).await?;
     let limit = ROUNDS * interval + PROMPT;
     let (deaf, idle) =
         tokio::join!(listen(side, &mut deaf, false, limit + timeout), listen(side, &mut idle, true, limit));
@@ -103,7 +105,8 @@ pub async fn silent_clients(side: &SideCluster<'_>) -> Result<(), String> {
 pub async fn open_connections(side: &SideCluster<'_>) -> Result<(), String> {
     let mut cluster = DrillCluster::bootstrap(side, 1, |_| {}).await?;
     for (acknowledges, due) in [(true, Duration::ZERO), (false, SECOND)] {
-        let (mut peer, stream) = (greeted(&cluster).await?, 1 + 2 * side.below("stream", 100) as u32);
+        let mut peer = greeted(&cluster).await?;
+        let stream = 1 + 2 * side.below("stream", 100) as u32;
         peer.send([request(stream, WATCH, &[])]).await.ok_or(CLOSED)?;
         cluster.sleep(PROMPT).await;
         let (seen, ()) = tokio::join!(listen(side, &mut peer, acknowledges, 20 * SECOND), cluster.stop(0));
@@ -167,7 +170,9 @@ pub async fn busy_connection(side: &SideCluster<'_>) -> Result<(), String> {
     ping(&cluster, &mut peer, PINGS.0).await?;
 
     cluster.disk(0).set_faults(|faults| faults.stuck = true);
-    let (began, timeout, stream) = (cluster.now(), 100 + side.below("timeout", 2_000), 101);
+    let began = cluster.now();
+    let timeout = 100 + side.below("timeout", 2_000);
+    let stream = 101;
     let put = grpc_message(0, &pb::PutRequest { key: "late".into(), ..Default::default() }.encode_to_vec());
     let headers = request(stream, "/etcdserverpb.KV/Put", &[("grpc-timeout", &format!("{timeout}m"))]);
     peer.send([headers, data(stream, END_STREAM, &put)]).await.ok_or(CLOSED)?;
@@ -179,7 +184,8 @@ pub async fn busy_connection(side: &SideCluster<'_>) -> Result<(), String> {
 /// The client library notices a dead connection by its pings, and says of each failed write whether it may have been applied.
 pub async fn dead_connection(side: &SideCluster<'_>) -> Result<(), String> {
     let mut cluster = DrillCluster::bootstrap(side, 1, |_| {}).await?;
-    let (streams, id) = (side.net.streams(), cluster.id(0));
+    let streams = side.net.streams();
+    let id = cluster.id(0);
     let [interval, timeout] = ["interval", "timeout"].map(|what| Duration::from_millis(500 + side.below(what, 1_000)));
     let client = cluster.client_with(0, |options| options.with_keep_alive(interval, timeout));
     let (_requests, mut responses) = client.channel().stream(&Call::write(WATCH)).await.must_succeed("a stream")?;
@@ -234,8 +240,8 @@ pub async fn repeated_headers(side: &SideCluster<'_>) -> Result<(), String> {
     indexed[0] = 0x40;
     let repeats = vec![FIELD.1; LIMIT_BYTES / CALLS as usize / FIELD.0];
     for call in 0..=CALLS {
-        let (stream, fields) =
-            (2 * call + 1, [block(HEALTH, &[]), std::mem::take(&mut indexed), repeats.clone()].concat());
+        let stream = 2 * call + 1;
+        let fields = [block(HEALTH, &[]), std::mem::take(&mut indexed), repeats.clone()].concat();
         let frames = [frame(HEADERS, END_HEADERS, stream, &fields), data(stream, END_STREAM, &grpc_message(0, &[]))];
         peer.send(frames).await.ok_or(CLOSED)?;
         match peer.reaction(stream).await {
@@ -253,7 +259,8 @@ pub async fn changing_headers(side: &SideCluster<'_>) -> Result<(), String> {
     const FIRST_INDEX: u8 = 62;
     let cluster = DrillCluster::bootstrap(side, 1, |_| {}).await?;
     // The table holds the newest field first.
-    let (mut peer, mut table) = (greeted(&cluster).await?, VecDeque::new());
+    let mut peer = greeted(&cluster).await?;
+    let mut table = VecDeque::new();
     let add = |table: &mut VecDeque<(&str, String)>, name, value: String| {
         let field = [&[0x40], &literal(name, &value)[1..]].concat();
         table.push_front((name, value));
@@ -273,8 +280,8 @@ pub async fn changing_headers(side: &SideCluster<'_>) -> Result<(), String> {
         };
         let filler = add(&mut table, "x", ".".repeat(100 + side.below("size", 600) as usize));
         let others = [(":method", "POST"), (":scheme", "http"), ("content-type", "application/grpc")];
-        let (stream, fields) =
-            (2 * call + 1, [field, others.map(|(name, value)| literal(name, value)).concat(), filler].concat());
+        let stream = 2 * call + 1;
+        let fields = [field, others.map(|(name, value)| literal(name, value)).concat(), filler].concat();
         let frames = [frame(HEADERS, END_HEADERS, stream, &fields), data(stream, END_STREAM, &grpc_message(0, &[]))];
         peer.send(frames).await.ok_or(CLOSED)?;
         peer.reaction(stream).await.ok_or(CLOSED)?;
@@ -291,7 +298,8 @@ pub async fn stuck_member(side: &SideCluster<'_>) -> Result<(), String> {
     const ATTEMPTS: &str = "grpc_server_started_total{grpc_method=\"DeleteRange\"";
     let mut cluster = DrillCluster::bootstrap(side, 3, |_| {}).await?;
     let [leader, stuck, other] = cluster.leader_first().await?;
-    let (client, mut watches) = (cluster.balanced_client(|it| it.with_health_check(SECOND, PROMPT)), Vec::new());
+    let client = cluster.balanced_client(|it| it.with_health_check(SECOND, PROMPT));
+    let mut watches = Vec::new();
     while cluster.resource(stuck, "watchers") == 0 {
         require(watches.len() < WATCHES_MAX, || "the client library opens no watch on a healthy follower".into())?;
         watches.push(client.watch(key(0), None).await.must_succeed("a watch")?);

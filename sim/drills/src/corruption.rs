@@ -35,7 +35,9 @@ fn require_data_loss<T>(request: &str, outcome: evenkeel_client::Result<T>) -> R
 /// copy of some acknowledged writes, and must protect it.
 pub async fn rolled_back_quorum(side: &SideCluster<'_>) -> Result<(), String> {
     const CAUSE: &str = "the leader lacks entries that this member has committed";
-    let (survivor, rolled_back, lagging) = (0, 1, 2);
+    let survivor = 0;
+    let rolled_back = 1;
+    let lagging = 2;
     let mut cluster = DrillCluster::bootstrap(side, 3, |_| {}).await?;
     cluster.power_off(lagging);
     let copied = writes(side);
@@ -62,7 +64,9 @@ pub async fn rolled_back_quorum(side: &SideCluster<'_>) -> Result<(), String> {
 
 /// Every member has different data, so none can be repaired. The cluster must stop all writes.
 pub async fn no_majority_hash(side: &SideCluster<'_>) -> Result<(), String> {
-    let (intact, size, keys) = (0, 2 + side.below("size", 2) as usize, writes(side));
+    let intact = 0;
+    let size = 2 + side.below("size", 2) as usize;
+    let keys = writes(side);
     let mut cluster = DrillCluster::bootstrap(side, size, |config| config.checks.every = Some(CHECK_INTERVAL)).await?;
     cluster.write(intact, 0..keys).await?;
     for (member, fault) in (1..size).zip([InjectedFault::WrongValue, InjectedFault::LostWrite]) {
@@ -90,7 +94,9 @@ pub async fn no_majority_hash(side: &SideCluster<'_>) -> Result<(), String> {
 /// has removed it and added it again.
 pub async fn lost_disk(side: &SideCluster<'_>) -> Result<(), String> {
     const USED_ID: &str = "has already been bootstrapped";
-    let (lost, other, keys) = (0, 1, writes(side));
+    let lost = 0;
+    let other = 1;
+    let keys = writes(side);
     let mut cluster = DrillCluster::bootstrap(side, 3, |_| {}).await?;
     cluster.write(lost, 0..keys).await?;
     cluster.power_off(lost);
@@ -112,7 +118,9 @@ pub async fn lost_disk(side: &SideCluster<'_>) -> Result<(), String> {
         cluster.require_refusal(lost, |config| _ = (joins(config), mistake(config)), cause).await?;
     }
 
-    let (client, id, urls) = (cluster.client(other), cluster.id(lost), cluster.peer_urls(lost));
+    let client = cluster.client(other);
+    let id = cluster.id(lost);
+    let urls = cluster.peer_urls(lost);
     cluster.retry("`member remove`", || client.member_remove(id.0)).await?;
     cluster.require_refusal(lost, |_| {}, evenkeel::cluster::REMOVED).await?;
     cluster.retry("`member add`", || client.member_add(&urls, None)).await?;
@@ -125,7 +133,9 @@ pub async fn lost_disk(side: &SideCluster<'_>) -> Result<(), String> {
 /// others have no leader, nor a second time.
 pub async fn failing_disk(side: &SideCluster<'_>) -> Result<(), String> {
     const CAUSE: &str = "cannot trust its data";
-    let (failing, other, keys) = (0, 1, writes(side));
+    let failing = 0;
+    let other = 1;
+    let keys = writes(side);
     let mut cluster = DrillCluster::bootstrap(side, 3, |_| {}).await?;
     cluster.write(failing, 0..keys).await?;
     cluster.corrupt_checkpoints(failing);
@@ -140,7 +150,8 @@ pub async fn failing_disk(side: &SideCluster<'_>) -> Result<(), String> {
     }
     cluster.start(failing, |_| {}).await?;
     cluster.require_keys(failing, keys).await?;
-    let (client, old_id) = (&cluster.client(other), cluster.id(failing).0);
+    let client = &cluster.client(other);
+    let old_id = cluster.id(failing).0;
     let is_replaced = || async {
         let listed = client.member_list().await.map_err(|error| error.to_string())?;
         let is_settled = listed.members().iter().all(|member| !member.is_learner() && member.id() != old_id);
@@ -156,7 +167,8 @@ pub async fn lost_value(side: &SideCluster<'_>) -> Result<(), String> {
     let keys = 1 + writes(side);
     let cluster = DrillCluster::bootstrap(side, 1, |config| config.value_cache_bytes = 0).await?;
     cluster.write(0, 0..keys).await?;
-    let (lost, client) = (side.below("key", keys), cluster.client(0));
+    let lost = side.below("key", keys);
+    let client = cluster.client(0);
     cluster.corrupt(0, &value(lost))?;
 
     require_data_loss("a read of the value", client.get(key(lost), None).await)?;
@@ -199,7 +211,8 @@ pub async fn diverged_state(side: &SideCluster<'_>) -> Result<(), String> {
     use InjectedFault::{ExtraRole, LostWrite, WrongTtl, WrongValue};
     let cluster = DrillCluster::bootstrap(side, 3, |config| config.checks.every = Some(CHECK_INTERVAL)).await?;
     cluster.leader_first().await?;
-    let (mut repairs, mut keys) = ([0; 3], 0);
+    let mut repairs = [0; 3];
+    let mut keys = 0;
     cluster.client(0).role_add("first").await.must_succeed("`role add`")?;
     // The members take turns, because a process repairs its state at most three times.
     let members = (0..3).cycle().skip(side.below("member", 3) as usize);

@@ -29,7 +29,8 @@ pub async fn full_disk(side: &SideCluster<'_>) -> Result<(), String> {
     /// So many writes need more than the WAL's preallocated space.
     const KEYS_MAX: u64 = 900;
     let mut cluster = DrillCluster::bootstrap(side, 1, |config| config.snapshot_count = CHECKPOINT_ENTRIES).await?;
-    let (client, before) = (cluster.client(0), writes(side));
+    let client = cluster.client(0);
+    let before = writes(side);
     cluster.write(0, 0..before).await?;
     cluster.disk(0).set_faults(|faults| faults.full = true);
     let mut keys = before + CHECKPOINT_ENTRIES + 2;
@@ -62,7 +63,8 @@ pub async fn slow_disk(side: &SideCluster<'_>) -> Result<(), String> {
     const SLOW_APPLIES: &str = "etcd_server_slow_apply_total";
     const SLOW: std::ops::Range<Duration> = Duration::from_millis(350)..Duration::from_millis(500);
     let cluster = DrillCluster::bootstrap(side, 1, |config| config.value_cache_bytes = 0).await?;
-    let (client, keys) = (cluster.client(0), writes(side));
+    let client = cluster.client(0);
+    let keys = writes(side);
     cluster.write(0, 0..keys).await?;
     let call = async |method: &str, request: Vec<u8>| {
         let response =
@@ -100,8 +102,11 @@ pub async fn exceeded_quota(side: &SideCluster<'_>) -> Result<(), String> {
     const QUOTA: u64 = 128 << 10;
     const COMMITTED: &str = "etcd_server_proposals_committed_total";
     let cluster = DrillCluster::bootstrap(side, 3, |config| config.quota_backend_bytes = Some(QUOTA)).await?;
-    let (client, other, size) = (cluster.client(0), cluster.client(1), 8_000 + side.below("size", 8_000));
-    let (put, mut written) = (|| client.put("large", vec![b'.'; size as usize], None), 0);
+    let client = cluster.client(0);
+    let other = cluster.client(1);
+    let size = 8_000 + side.below("size", 8_000);
+    let put = || client.put("large", vec![b'.'; size as usize], None);
+    let mut written = 0;
     while written <= QUOTA && put().await.is_ok() {
         written += size;
     }
@@ -124,8 +129,8 @@ pub async fn exceeded_quota(side: &SideCluster<'_>) -> Result<(), String> {
     })?;
 
     let deleted = client.delete("large", None).await.must_succeed("a delete during the alarm")?;
-    let (revision, physical) =
-        (deleted.header().map_or(0, |header| header.revision()), CompactionOptions::new().with_physical());
+    let revision = deleted.header().map_or(0, |header| header.revision());
+    let physical = CompactionOptions::new().with_physical();
     client.compact(revision, Some(physical)).await.must_succeed("a compaction during the alarm")?;
     require_rejection("a put before `alarm disarm`", other.put("small", "", None).await, RequestError::NoSpace)?;
     require_rejection("a grant before `alarm disarm`", other.lease_grant(10, None).await, RequestError::NoSpace)?;
@@ -148,8 +153,8 @@ pub async fn hung_disk(side: &SideCluster<'_>) -> Result<(), String> {
     let cluster = DrillCluster::bootstrap(side, 3, |_| {}).await?;
     let [leader, follower, _] = cluster.leader_first().await?;
     // The follower tries to catch up for its request timeout, which is 7 s, before it rejects a request.
-    let (operator, anonymous) =
-        (cluster.client(leader), cluster.client_with(follower, |it| it.with_timeout(4 * NOTICED)));
+    let operator = cluster.client(leader);
+    let anonymous = cluster.client_with(follower, |it| it.with_timeout(4 * NOTICED));
     let read = || anonymous.get(key(0), Some(GetOptions::new().with_serializable()));
     cluster.write(follower, 0..1).await?;
     cluster.disk(follower).set_faults(|faults| faults.stuck = true);
@@ -211,7 +216,8 @@ pub async fn many_segments(side: &SideCluster<'_>) -> Result<(), String> {
         cluster.client(0).put(key(number), large(number), None).await.must_succeed("a put")?;
     }
     for _ in 0..2 {
-        let (client, first) = (cluster.client(0), side.below("key", KEYS));
+        let client = cluster.client(0);
+        let first = side.below("key", KEYS);
         for number in (first..KEYS).chain(0..first) {
             let read = client.get(key(number), None).await.must_succeed("a read")?;
             require_equal("a value", read.kvs().first().map(|kv| kv.value()), Some(large(number).as_bytes()))?;
@@ -265,7 +271,9 @@ pub async fn concurrent_writes(side: &SideCluster<'_>) -> Result<(), String> {
     for member in 0..size {
         cluster.disk(member).set_faults(|faults| faults.slow_sync = Some(FSYNC..FSYNC * 21 / 20));
     }
-    let (client, count, began) = (&cluster.client(0), 10 + side.below("puts", 30) as u32, cluster.now());
+    let client = &cluster.client(0);
+    let count = 10 + side.below("puts", 30) as u32;
+    let began = cluster.now();
     let put = |number: u32| async move {
         cluster.sleep(FSYNC / 2 * number / count).await;
         client.put(key(number.into()), "", None).await
@@ -282,7 +290,8 @@ pub async fn full_wal_queue(side: &SideCluster<'_>) -> Result<(), String> {
     let cluster = &DrillCluster::bootstrap(side, 1, flags).await?;
     cluster.leader_first().await?;
     cluster.disk(0).set_faults(|faults| faults.slow_sync = Some(FSYNC..FSYNC * 21 / 20));
-    let (client, per_fsync) = (&cluster.client(0), 4 + side.below("rate", 3) as u32);
+    let client = &cluster.client(0);
+    let per_fsync = 4 + side.below("rate", 3) as u32;
     let put = |number: u32| async move {
         cluster.sleep(FSYNC * number / per_fsync).await;
         let began = cluster.now();

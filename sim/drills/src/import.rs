@@ -38,7 +38,8 @@ use super::{MustSucceed, require_equal, writes};
 pub async fn imported_log(side: &SideCluster<'_>) -> Result<(), String> {
     const FUTURE: i64 = 1_000;
     const START_RECORD: &str = "started-abc";
-    let (mut cluster, keys) = (DrillCluster::bootstrap(side, 1, |_| {}).await?, writes(side));
+    let mut cluster = DrillCluster::bootstrap(side, 1, |_| {}).await?;
+    let keys = writes(side);
     cluster.leader_first().await?;
     cluster.write(0, 0..keys).await?;
     cluster.client(0).compact(2, None).await.must_succeed("a compaction")?;
@@ -46,7 +47,8 @@ pub async fn imported_log(side: &SideCluster<'_>) -> Result<(), String> {
     cluster.disk(0).mount().open(START_RECORD, OpenMode::Create).await.must_succeed("creating a start record")?;
     let directory = Directory::read(cluster.disk(0).mount()).await?;
     let export = Export::of(&directory, known_committed(&directory, None)).await?;
-    let (files, mut config) = (files_of(&export).await?, side.config(MACHINES[0]));
+    let files = files_of(&export).await?;
+    let mut config = side.config(MACHINES[0]);
     config.initial_cluster.truncate(1);
     administrative_past(side, &config, &directory).await?;
 
@@ -62,20 +64,23 @@ pub async fn imported_log(side: &SideCluster<'_>) -> Result<(), String> {
         let success = [Op::RequestPut(put), Op::RequestRange(range)].map(|op| pb::RequestOp { request: Some(op) });
         let txn = Some(pb::TxnRequest { success: success.into(), ..Default::default() });
         let data = pb::InternalRaftRequest { id: 1, txn, ..Default::default() }.encode_to_vec().into();
-        let (index, term) = (export.hard_state.commit + 1, export.hard_state.term);
+        let index = export.hard_state.commit + 1;
+        let term = export.hard_state.term;
         wal.push(Record::ENTRY, &Entry { kind: Entry::NORMAL, term, index, data });
         wal.push(Record::STATE, &HardState { commit: index, ..export.hard_state });
         // The file ends in the middle of a further write, which is possible only after etcd has repaired its WAL.
         wal.push(Record::ENTRY, &Entry { kind: Entry::NORMAL, term, index: index + 1, data: vec![1; 100].into() });
         wal.bytes.truncate(wal.bytes.len() - 16 - side.below("cut", 80) as usize);
-        let (mut files, path) = (files.clone(), format!("wal/{:016x}-{:016x}.wal", 2, 0));
+        let mut files = files.clone();
+        let path = format!("wal/{:016x}-{:016x}.wal", 2, 0);
         // A later file has all entries that are needed, so neither this file nor the gap after it matters.
         files.insert(format!("wal/{FIRST_FILE}"), "obsolete".into());
         files.insert(path.clone(), wal.bytes.into());
         require_failure("reading a truncated WAL", EtcdDirectory::read(&config, &files, 0), "truncated")?;
         files.insert(format!("{path}.broken"), Bytes::new());
 
-        let (source, disk) = (EtcdDirectory::read(&config, &files, 0)?, empty_disk(side));
+        let source = EtcdDirectory::read(&config, &files, 0)?;
+        let disk = empty_disk(side);
         let outcome = import(&config, &source, &disk.mount(), false).await;
         if revision == FUTURE {
             require_failure("the import of a transaction that reads a future revision", outcome, "another outcome")?;
@@ -87,7 +92,8 @@ pub async fn imported_log(side: &SideCluster<'_>) -> Result<(), String> {
         require_equal("the number of entries in the imported log", entries.len(), export.entries.len() + 1)?;
 
         let backup = Database::read(Arc::new(files[DATABASE].clone()))?;
-        let (live, disk) = (EtcdDirectory::read_live(&config, &files, backup)?, empty_disk(side));
+        let live = EtcdDirectory::read_live(&config, &files, backup)?;
+        let disk = empty_disk(side);
         prepare(&config, &live, &disk.mount()).await.must_succeed("`prepare-import`")?;
         import(&config, &source, &disk.mount(), true).await.must_succeed("the import into a prepared directory")?;
         cluster.disk(0).replace_with(&disk);
@@ -117,12 +123,14 @@ async fn administrative_past(side: &SideCluster<'_>, config: &Config, directory:
             .insert(LEARNER, MemberInfo { peer_urls: vec!["http://learner:2380".into()], ..Default::default() });
         cluster.configuration.learners.insert(NodeId(LEARNER));
     });
-    let (mut files, (index, term)) = (files_of(&export).await?, export.state.store.applied());
+    let mut files = files_of(&export).await?;
+    let (index, term) = export.state.store.applied();
     for index in [index - 1, index] {
         let (name, bytes) = snapshot_file(export.state.cluster(), (index, term));
         files.insert(name, if index < export.hard_state.commit { bytes.into() } else { Bytes::new() });
     }
-    let (source, disk) = (EtcdDirectory::read(config, &files, 0)?, empty_disk(side));
+    let source = EtcdDirectory::read(config, &files, 0)?;
+    let disk = empty_disk(side);
     import(config, &source, &disk.mount(), false).await.must_succeed("the import")?;
     let state = Directory::read(disk.mount()).await?.checkpoint.state;
     require_equal("the imported configuration", &state.cluster().configuration, &export.state.cluster().configuration)?;
@@ -196,7 +204,9 @@ pub async fn imported_users(side: &SideCluster<'_>) -> Result<(), String> {
 
 /// Imports the files of a single member whose WAL has further committed requests.
 async fn import_with(side: &SideCluster<'_>, export: &Export, requests: &[Request]) -> Result<SimDisk, String> {
-    let (mut files, mut wal, mut state) = (files_of(export).await?, export.wal_head(), export.hard_state);
+    let mut files = files_of(export).await?;
+    let mut wal = export.wal_head();
+    let mut state = export.hard_state;
     export.entries.iter().for_each(|entry| wal.push(Record::ENTRY, entry));
     for request in requests {
         state.commit += 1;
@@ -205,7 +215,8 @@ async fn import_with(side: &SideCluster<'_>, export: &Export, requests: &[Reques
     }
     wal.push(Record::STATE, &state);
     files.insert(format!("wal/{FIRST_FILE}"), wal.finish());
-    let (mut config, disk) = (side.config(MACHINES[0]), empty_disk(side));
+    let mut config = side.config(MACHINES[0]);
+    let disk = empty_disk(side);
     config.initial_cluster.truncate(1);
     import(&config, &EtcdDirectory::read(&config, &files, 0)?, &disk.mount(), false)
         .await
@@ -227,7 +238,8 @@ pub async fn incomplete_migration(side: &SideCluster<'_>) -> Result<(), String> 
     for (member, verdict) in [(first, "The members that run etcd have no quorum"), (second, "etcd has the quorum")] {
         cluster.power_off(member);
         cluster.etcd_peers(leader).note(id, cluster.id(member).0);
-        let (notice, name) = (cluster.etcd_peers(leader).notice().unwrap_or_default(), cluster.id(member).to_string());
+        let notice = cluster.etcd_peers(leader).notice().unwrap_or_default();
+        let name = cluster.id(member).to_string();
         require(notice.contains(&name) && notice.contains(verdict), || {
             format!("the notice must name {name} and say {verdict:?}, but it is {notice:?}")
         })?;
@@ -239,7 +251,8 @@ pub async fn incomplete_migration(side: &SideCluster<'_>) -> Result<(), String> 
 /// Members that are restored from different backups get different cluster IDs, even at the same revision. A file that is corrupt,
 /// truncated or not etcd's is rejected.
 pub async fn wrong_backups(side: &SideCluster<'_>) -> Result<(), String> {
-    let (cluster, config) = (DrillCluster::bootstrap(side, 1, |_| {}).await?, side.config(MACHINES[0]));
+    let cluster = DrillCluster::bootstrap(side, 1, |_| {}).await?;
+    let config = side.config(MACHINES[0]);
     cluster.write(0, 0..writes(side)).await?;
     let (_, first) = cluster.backup(0).await.must_succeed("a backup")?;
     cluster.client(0).lease_grant(100, None).await.must_succeed("`lease grant`")?;
@@ -254,7 +267,8 @@ pub async fn wrong_backups(side: &SideCluster<'_>) -> Result<(), String> {
         require_equal("whether two restores have the same cluster ID", has_same_id, is_same)?;
     }
 
-    let (mut corrupt, offset) = (first.to_vec(), side.below("offset", first.len() as u64) as usize);
+    let mut corrupt = first.to_vec();
+    let offset = side.below("offset", first.len() as u64) as usize;
     corrupt[offset] ^= 1 << side.below("bit", 8);
     for (what, file) in [("corrupt", corrupt.into()), ("truncated", first.slice(..offset))] {
         let outcome = restored(&file, false).await;
@@ -274,7 +288,8 @@ pub async fn wrong_backups(side: &SideCluster<'_>) -> Result<(), String> {
     writer.put(b"name", b"value");
     writer.close_bucket("another program");
     let layout = writer.finish();
-    let (mut foreign, head) = (writer.take().to_vec(), Writer::new(layout).take());
+    let mut foreign = writer.take().to_vec();
+    let head = Writer::new(layout).take();
     foreign[..head.len()].copy_from_slice(&head);
     require_failure(
         "the restore of another program's file",

@@ -42,7 +42,8 @@ pub async fn isolated_leader(side: &SideCluster<'_>) -> Result<(), String> {
     let cluster = DrillCluster::bootstrap(side, 3, |_| {}).await?;
     let [leader, follower, _] = cluster.leader_first().await?;
     let require_timeout = async |member, expected: &str| {
-        let (client, began) = (cluster.client_with(member, |it| it.with_timeout(2 * REQUEST_TIMEOUT)), cluster.now());
+        let client = cluster.client_with(member, |it| it.with_timeout(2 * REQUEST_TIMEOUT));
+        let began = cluster.now();
         let error = client.put(key(0), "", None).await.err();
         require_equal("the error of a put", error.as_ref().map(|error| error.message()), Some(expected))?;
         require_within("the duration of that put", cluster.now() - began, REQUEST_TIMEOUT..REQUEST_TIMEOUT + PROMPT)

@@ -30,7 +30,8 @@ pub async fn leader_changes(side: &SideCluster<'_>) -> Result<(), String> {
         (config.lease_checkpoint_interval, config.capacity.leases) = (Some(INTERVAL as u32 * SECOND), 2);
     };
     let cluster = DrillCluster::bootstrap(side, 3, flags).await?;
-    let ([first, second, third], ttl) = (cluster.leader_first().await?, 20 + side.below("ttl", 100) as i64);
+    let [first, second, third] = cluster.leader_first().await?;
+    let ttl = 20 + side.below("ttl", 100) as i64;
     let client = cluster.client(third);
     let lease = client.lease_grant(ttl, None).await.must_succeed("`lease grant`")?.id();
     let remaining =
@@ -89,7 +90,9 @@ pub async fn contended_lock(side: &SideCluster<'_>) -> Result<(), String> {
         let queue = client.get(LOCK, Some(GetOptions::new().with_prefix())).await.must_succeed("a read")?;
         require_equal("the length of the lock's queue", queue.count(), expected)
     };
-    let (holder, impatient, revoked) = (session().await?, session().await?, session().await?);
+    let holder = session().await?;
+    let impatient = session().await?;
+    let revoked = session().await?;
     let mut held = cluster.promptly("a free lock", client.lock(LOCK, owned_by(&holder))).await?;
     cluster.promptly("the holder's second request", client.lock(LOCK, owned_by(&holder))).await?;
     // The second request must not be woken by the deletion of the first one's key.
@@ -158,7 +161,8 @@ const EXPIRY_DELAY: (Duration, Duration) = (Duration::from_secs(1), Duration::fr
 pub async fn failed_candidate(side: &SideCluster<'_>) -> Result<(), String> {
     let cluster = DrillCluster::bootstrap(side, 3, |_| {}).await?;
     let ([leader, successor, _], client) = (cluster.leader_first().await?, cluster.client(0));
-    let (seconds, values) = (2 + side.below("ttl", 2) as i64, 2 + writes(side));
+    let seconds = 2 + side.below("ttl", 2) as i64;
+    let values = 2 + writes(side);
     let first = client.session(seconds).await.must_succeed("a session")?;
     let second = client.session(seconds).await.must_succeed("a session")?;
     let mut won = client.campaign(ELECTION, value(0), first.lease()).await.must_succeed("a campaign")?;
@@ -178,7 +182,8 @@ pub async fn failed_candidate(side: &SideCluster<'_>) -> Result<(), String> {
     }
 
     drop(first);
-    let (died, ttl) = (cluster.now(), Duration::from_secs(seconds as u64));
+    let died = cluster.now();
+    let ttl = Duration::from_secs(seconds as u64);
     cluster.transfer(leader, successor).await?;
     let mut won = client.campaign(ELECTION, value(values), second.lease()).await.must_succeed("the second campaign")?;
     require_within(
@@ -216,7 +221,8 @@ pub async fn inherited_leases(side: &SideCluster<'_>) -> Result<(), String> {
         (config.limits.revoked_per_look, config.lease_checkpoint_interval) = (100, Some(2 * SECOND));
     };
     let cluster = DrillCluster::bootstrap(side, 3, flags).await?;
-    let ([first, second, third], count) = (cluster.leader_first().await?, PER_SECOND + 1 + side.below("leases", 20));
+    let [first, second, third] = cluster.leader_first().await?;
+    let count = PER_SECOND + 1 + side.below("leases", 20);
     let client = cluster.client(third);
     let granted =
         try_join_all((0..count).map(|_| client.lease_grant(TTL, None))).await.must_succeed("`lease grant`")?;

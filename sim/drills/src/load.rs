@@ -32,8 +32,10 @@ pub async fn mixed_load(side: &SideCluster<'_>) -> Result<(), String> {
     const WATCH_BYTES: u64 = 4_000;
     const EVENTS: &str = "etcd_debugging_mvcc_events_total";
     let cluster = DrillCluster::bootstrap(side, 1, |config| config.extensive_metrics = true).await?;
-    let (client, before) = (cluster.client(0), cluster.scrape(0));
-    let (mut due, mut watches) = (BTreeMap::<String, u64>::new(), Vec::new());
+    let client = cluster.client(0);
+    let before = cluster.scrape(0);
+    let mut due = BTreeMap::<String, u64>::new();
+    let mut watches = Vec::new();
     let mut count = |name: &str, more| *due.entry(name.into()).or_insert_with(|| before.sum(name).unwrap_or(0)) += more;
     for number in 0..REQUESTS {
         let (method, outcome, counters): (_, _, &[&str]) = match side.below("request", 9) {
@@ -110,7 +112,8 @@ pub async fn write_burst(side: &SideCluster<'_>) -> Result<(), String> {
     const WRITERS: u64 = 500;
     let mut cluster = DrillCluster::bootstrap(side, 1, |config| config.wal_segment_bytes = 1 << 20).await?;
     cluster.leader_first().await?;
-    let (client, before) = (&cluster.client(0), cluster.metric(0, CHECKPOINTS)?);
+    let client = &cluster.client(0);
+    let before = cluster.metric(0, CHECKPOINTS)?;
     let keys = 21_000 + side.below("keys", 1_000);
     let writer = |first| async move {
         for number in (first..keys).step_by(WRITERS as usize) {
@@ -142,7 +145,9 @@ pub async fn expensive_reads(side: &SideCluster<'_>) -> Result<(), String> {
     let cluster =
         DrillCluster::bootstrap(side, 1, |config| (config.value_cache_bytes, config.capacity.long_reads) = (0, 1))
             .await?;
-    let (client, keys, size) = (cluster.client(0), 71 + side.below("keys", 50), 2_000 + side.below("size", 2_000));
+    let client = cluster.client(0);
+    let keys = 71 + side.below("keys", 50);
+    let size = 2_000 + side.below("size", 2_000);
     let puts = Vec::from_iter((0..keys).map(|number| TxnOp::put(key(number), vec![b'.'; size as usize], None)));
     client.txn(Txn::new().and_then(puts)).await.must_succeed("a transaction")?;
 
@@ -158,11 +163,13 @@ pub async fn expensive_reads(side: &SideCluster<'_>) -> Result<(), String> {
     // Sorting by value keeps a read busy while the disk responds. The branch that is not taken counts too, and costs nothing.
     cluster.disk(0).set_faults(|faults| faults.slow_read = Some(Duration::from_millis(10)..Duration::from_millis(20)));
     let sorted = GetOptions::new().with_range(key(2)).with_sort(SortTarget::Value, SortOrder::Descend);
-    let (key_bytes, mut waits) = (key(0).len() as u64, 0);
+    let key_bytes = key(0).len() as u64;
+    let mut waits = 0;
     for _ in 0..READS {
-        let (ranges, limit) = (side.below("ranges", 100), side.below("limit", 2) * side.below("limit", keys));
-        let (all, visited) =
-            (GetOptions::new().with_all_keys().with_limit(limit as i64), if limit == 0 { keys } else { limit });
+        let ranges = side.below("ranges", 100);
+        let limit = side.below("limit", 2) * side.below("limit", keys);
+        let all = GetOptions::new().with_all_keys().with_limit(limit as i64);
+        let visited = if limit == 0 { keys } else { limit };
         let (options, visited, row_bytes) = match side.below("result", 5) {
             0 => (all.with_count_only(), 0, 0),
             1 | 2 => (all.with_keys_only(), visited, key_bytes),
@@ -171,7 +178,8 @@ pub async fn expensive_reads(side: &SideCluster<'_>) -> Result<(), String> {
         let txn = Txn::new().and_then([TxnOp::get(key(0), Some(sorted.clone()))]);
         let txn = txn.or_else(vec![TxnOp::get("", Some(options)); ranges as usize]);
         try_join_all([client.txn(txn.clone()), client.txn(txn)]).await.must_succeed("a read")?;
-        let (rows, bytes) = (2 + ranges * visited, 2 * (key_bytes + size) + ranges * visited * row_bytes);
+        let rows = 2 + ranges * visited;
+        let bytes = 2 * (key_bytes + size) + ranges * visited * row_bytes;
         waits += u64::from(LONG_KEYS < rows || LONG_BYTES < bytes);
         let what = format!("the number of waits after two reads of {rows} keys and {bytes} bytes");
         require_equal(&what, cluster.metrics(0).limits.long_reads.reached.get(), waits)?;
@@ -197,7 +205,8 @@ pub async fn growing_history(side: &SideCluster<'_>) -> Result<(), String> {
         for number in 0..6 * WRITES {
             cluster.write(0, 0..1).await?;
             if 3 * WRITES <= number {
-                let (facts, what) = (cluster.facts(0), format!("the number of revisions that {retention:?} keeps"));
+                let facts = cluster.facts(0);
+                let what = format!("the number of revisions that {retention:?} keeps");
                 compactions.insert(facts.compact_revision);
                 require_within(
                     &what,
@@ -217,8 +226,10 @@ pub async fn repeated_reads(side: &SideCluster<'_>) -> Result<(), String> {
     const CACHE_BYTES: u64 = 256 << 10;
     const SLOW: Duration = Duration::from_millis(50);
     let cluster = DrillCluster::bootstrap(side, 1, |config| config.value_cache_bytes = CACHE_BYTES as usize).await?;
-    let (client, size) = (&cluster.client(0), 3_000 + side.below("size", 5_000));
-    let (cluster, keys) = (&cluster, 2 * CACHE_BYTES / size);
+    let client = &cluster.client(0);
+    let size = 3_000 + side.below("size", 5_000);
+    let cluster = &cluster;
+    let keys = 2 * CACHE_BYTES / size;
     let write = |numbers: std::ops::Range<u64>| async move {
         let puts = numbers.map(|number| client.put(key(number), vec![number as u8; size as usize], None));
         try_join_all(puts).await.must_succeed("a put")
@@ -254,8 +265,10 @@ pub async fn repeated_ranges(side: &SideCluster<'_>) -> Result<(), String> {
     const HOT_BYTES: u64 = 32 * CACHE_BYTES;
     const SLOW: Duration = Duration::from_millis(50);
     let cluster = DrillCluster::bootstrap(side, 1, |config| config.value_cache_bytes = CACHE_BYTES as usize).await?;
-    let (client, size) = (&cluster.client(0), 3_000 + side.below("size", 5_000));
-    let (cluster, keys) = (&cluster, 3 * HOT_BYTES / size);
+    let client = &cluster.client(0);
+    let size = 3_000 + side.below("size", 5_000);
+    let cluster = &cluster;
+    let keys = 3 * HOT_BYTES / size;
     let all = |round: u64| BTreeMap::from_iter((0..keys).map(|n| (key(n), vec![(round + n) as u8; size as usize])));
     // A row's lease follows its value in the response, also where a batch of values ends.
     let leases = [client.lease_grant(1_000, None).await.must_succeed("`lease grant`")?.id(), 0, 0];

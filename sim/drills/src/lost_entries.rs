@@ -81,7 +81,8 @@ pub async fn rolled_back_follower(side: &SideCluster<'_>) -> Result<(), String> 
 pub async fn last_copy(side: &SideCluster<'_>) -> Result<(), String> {
     const ELECTIONS: Duration = Duration::from_secs(8);
     const NO_LEADER: &str = "all voters respond, but no leader is elected";
-    let (mut cluster, mut keys) = (DrillCluster::bootstrap(side, 3, never_rejoins).await?, 0);
+    let mut cluster = DrillCluster::bootstrap(side, 3, never_rejoins).await?;
+    let mut keys = 0;
     for is_lost_twice in [false, true] {
         let [leader, follower, lagging] = cluster.leader_first().await?;
         cluster.power_off(lagging);
@@ -124,7 +125,8 @@ pub async fn last_copy(side: &SideCluster<'_>) -> Result<(), String> {
 /// although no leader can correct its outdated `--initial-cluster`.
 pub async fn leaderless_replacement(side: &SideCluster<'_>) -> Result<(), String> {
     let mut cluster = DrillCluster::bootstrap(side, 3, never_rejoins).await?;
-    let ([lost, torn, lagging], keys) = (cluster.leader_first().await?, writes(side));
+    let [lost, torn, lagging] = cluster.leader_first().await?;
+    let keys = writes(side);
     cluster.write(lagging, 0..keys).await?;
     cluster.power_off(lagging);
     cluster.sleep(PROMPT).await;
@@ -156,7 +158,8 @@ pub async fn leaderless_replacement(side: &SideCluster<'_>) -> Result<(), String
 
 /// Reads the WAL as `evenkeel util wal dump` does.
 async fn dump_shows_corruption(disk: &SimDisk) -> Result<bool, String> {
-    let (mut dump, mut is_corrupt) = (Dump::open(disk.mount(), 0).await.must_succeed("a dump")?, false);
+    let mut dump = Dump::open(disk.mount(), 0).await.must_succeed("a dump")?;
+    let mut is_corrupt = false;
     while let Some((_, item)) = dump.next_item().await.must_succeed("a dump")? {
         is_corrupt |= matches!(item, Dumped::Corruption(_));
     }
@@ -167,7 +170,8 @@ async fn dump_shows_corruption(disk: &SimDisk) -> Result<bool, String> {
 /// it undoes a change of users.
 pub async fn corrupt_wal(side: &SideCluster<'_>) -> Result<(), String> {
     let mut cluster = DrillCluster::bootstrap(side, 1, |_| {}).await?;
-    let (client, mut kept) = (cluster.client(0), 0);
+    let client = cluster.client(0);
+    let mut kept = 0;
     client.role_add("first").await.must_succeed("`role add`")?;
     // After a membership change, the WAL describes its last write, as it does for a member with peers.
     client.member_update(cluster.id(0).0, cluster.peer_urls(0)).await.must_succeed("`member update`")?;
@@ -254,7 +258,8 @@ pub async fn torn_write(side: &SideCluster<'_>) -> Result<(), String> {
 /// A member warns once about a missing end file, and writes it again. That file then reveals the loss of the newest segment.
 pub async fn missing_files(side: &SideCluster<'_>) -> Result<(), String> {
     let flags = |config: &mut Config| (config.wal_segment_bytes, config.checks.rejoin) = (4 << 10, false);
-    let (mut cluster, keys) = (DrillCluster::bootstrap(side, 2, flags).await?, 20 + writes(side));
+    let mut cluster = DrillCluster::bootstrap(side, 2, flags).await?;
+    let keys = 20 + writes(side);
     cluster.leader_first().await?;
     cluster.write(0, 0..keys).await?;
     cluster.stop(0).await;
@@ -317,7 +322,8 @@ pub async fn corrupt_header(side: &SideCluster<'_>) -> Result<(), String> {
 /// The checkpoint refers to values that the WAL no longer has, because an old segment is missing or the newest one was rolled back.
 pub async fn lost_segment(side: &SideCluster<'_>) -> Result<(), String> {
     let flags = |config: &mut Config| (config.wal_segment_bytes, config.snapshot_count) = (16 << 10, 5);
-    let (mut cluster, keys) = (DrillCluster::bootstrap(side, 1, flags).await?, 70 + writes(side));
+    let mut cluster = DrillCluster::bootstrap(side, 1, flags).await?;
+    let keys = 70 + writes(side);
     cluster.write(0, 0..keys).await?;
     cluster.stop(0).await;
     let (oldest, _) = cluster.copies(0, &value(0)).pop().ok_or("an acknowledged value is not on the disk")?;

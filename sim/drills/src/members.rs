@@ -25,7 +25,8 @@ const SPARE_URL: &str = "http://10.0.0.250:2380";
 pub async fn lost_quorum(side: &SideCluster<'_>) -> Result<(), String> {
     /// The members' request timeout.
     const TIMEOUT: Duration = Duration::from_secs(7);
-    let (mut cluster, keys) = (DrillCluster::bootstrap(side, 3, |_| {}).await?, writes(side));
+    let mut cluster = DrillCluster::bootstrap(side, 3, |_| {}).await?;
+    let keys = writes(side);
     cluster.write(0, 0..keys).await?;
     cluster.power_off(1);
     cluster.power_off(2);
@@ -35,7 +36,8 @@ pub async fn lost_quorum(side: &SideCluster<'_>) -> Result<(), String> {
     };
     require_rejection("a put that requires a leader", client(true).put("a", "", None).await, NoLeader)?;
 
-    let (client, began) = (client(false), cluster.now());
+    let client = client(false);
+    let began = cluster.now();
     let succeeded = tokio::join!(
         async { client.put("late", "", None).await.ok().map(|_| "a put") },
         async { client.get(key(0), None).await.ok().map(|_| "a linearizable read") },
@@ -114,7 +116,9 @@ pub async fn removed_member(side: &SideCluster<'_>) -> Result<(), String> {
     const TERM: &str = "evenkeel_raft_term";
     let mut cluster = DrillCluster::bootstrap(side, 3, |config| config.pre_vote = false).await?;
     let [leader, removed, _] = cluster.leader_first().await?;
-    let (client, partition, term) = (cluster.client(leader), cluster.isolate(removed), cluster.metric(leader, TERM)?);
+    let client = cluster.client(leader);
+    let partition = cluster.isolate(removed);
+    let term = cluster.metric(leader, TERM)?;
     cluster.retry("`member remove`", || client.member_remove(cluster.id(removed).0)).await?;
     let one_way = cluster.cut(Kinds::ALL, |_, to| to == removed);
     cluster.heal(partition);
@@ -129,8 +133,9 @@ pub async fn removed_member(side: &SideCluster<'_>) -> Result<(), String> {
 pub async fn planned_shutdown(side: &SideCluster<'_>) -> Result<(), String> {
     let mut cluster = DrillCluster::bootstrap(side, 1, |_| {}).await?;
     cluster.leader_first().await?;
-    let (client, idle, fsync) =
-        (cluster.client(0), cluster.client(0), Duration::from_millis(100 + side.below("fsync", 1_500)));
+    let client = cluster.client(0);
+    let idle = cluster.client(0);
+    let fsync = Duration::from_millis(100 + side.below("fsync", 1_500));
     idle.status().await.must_succeed("`endpoint status`")?;
     let _watch = client.watch("other", None).await.must_succeed("a watch")?;
     cluster.disk(0).set_faults(|faults| faults.slow_sync = Some(fsync..fsync + Duration::from_millis(1)));
@@ -157,7 +162,8 @@ fn connects_at_once(config: &mut Config) {
 
 /// Requires that a member lists exactly these members, with their names and URLs.
 async fn require_members(cluster: &DrillCluster<'_>, member: usize, expected: &[usize]) -> Result<(), String> {
-    let (client, due) = (&cluster.client(member), &BTreeSet::from_iter(expected.iter().map(|it| cluster.listing(*it))));
+    let client = &cluster.client(member);
+    let due = &BTreeSet::from_iter(expected.iter().map(|it| cluster.listing(*it)));
     let is_listed = || async {
         let list = client.member_list().await.must_succeed("`member list`")?;
         let listing = |it: &Member| (it.id(), it.name().to_owned(), it.peer_urls().to_vec(), it.client_urls().to_vec());
@@ -170,7 +176,8 @@ async fn require_members(cluster: &DrillCluster<'_>, member: usize, expected: &[
 /// have confirmed that its ID is unused. `--force-new-cluster` then drops both new members.
 pub async fn growing_cluster(side: &SideCluster<'_>) -> Result<(), String> {
     let mut cluster = DrillCluster::bootstrap(side, 1, connects_at_once).await?;
-    let (client, keys) = (cluster.client(0), writes(side));
+    let client = cluster.client(0);
+    let keys = writes(side);
     cluster.write(0, 0..keys).await?;
     cluster.add_member(0, true).await?;
     // A learner that has never started has lost nothing, so it keeps its ID even with `--replace`.
@@ -221,8 +228,10 @@ pub async fn growing_cluster(side: &SideCluster<'_>) -> Result<(), String> {
 /// voter that is not running yet.
 pub async fn shrinking_cluster(side: &SideCluster<'_>) -> Result<(), String> {
     let mut cluster = DrillCluster::bootstrap(side, 3, connects_at_once).await?;
-    let ([leader, last, dead], keys) = (cluster.leader_first().await?, writes(side));
-    let (client, dead_id) = (cluster.client(last), cluster.id(dead).0);
+    let [leader, last, dead] = cluster.leader_first().await?;
+    let keys = writes(side);
+    let client = cluster.client(last);
+    let dead_id = cluster.id(dead).0;
     cluster.power_off(dead);
     // The leader notices a closed connection without waiting for a timeout.
     cluster.sleep(PROMPT).await;
@@ -260,7 +269,8 @@ pub async fn slow_member_list(side: &SideCluster<'_>) -> Result<(), String> {
     let cluster = DrillCluster::bootstrap(side, 3, connects_at_once).await?;
     let [_, slow, _] = cluster.leader_first().await?;
     cluster.disk(slow).set_faults(|faults| faults.slow_sync = Some(PROMPT..2 * PROMPT));
-    let (client, call) = (cluster.client(slow), Call::read("/etcdserverpb.Cluster/MemberList"));
+    let client = cluster.client(slow);
+    let call = Call::read("/etcdserverpb.Cluster/MemberList");
     let require_listed = async |count| {
         let list = client
             .channel()
@@ -283,7 +293,8 @@ pub async fn slow_member_list(side: &SideCluster<'_>) -> Result<(), String> {
 pub async fn discarded_addition(side: &SideCluster<'_>) -> Result<(), String> {
     let cluster = DrillCluster::bootstrap(side, 3, connects_at_once).await?;
     let ([leader, other, _], keys) = (cluster.leader_first().await?, writes(side));
-    let (client, partition) = (cluster.client(leader), cluster.isolate(leader));
+    let client = cluster.client(leader);
+    let partition = cluster.isolate(leader);
     let added = client.member_add([SPARE_URL], Some(MemberAddOptions::new().with_is_learner())).await.map(drop);
     require(matches!(added, Err(Error::InDoubt(_))), || {
         format!("`member add` must time out, but it ends with {added:?}")
@@ -359,8 +370,8 @@ pub async fn slow_snapshot(side: &SideCluster<'_>) -> Result<(), String> {
     };
     let mut cluster = DrillCluster::bootstrap(side, 3, flags).await?;
     let [leader, lagging, failed] = cluster.leader_first().await?;
-    let (client, term) =
-        (cluster.client_with(leader, |it| it.with_timeout(Duration::MAX)), cluster.metric(leader, TERM)?);
+    let client = cluster.client_with(leader, |it| it.with_timeout(Duration::MAX));
+    let term = cluster.metric(leader, TERM)?;
     let sent = cluster.snapshots_sent(leader);
     cluster.power_off(lagging);
     for number in 0..4 * SECONDS {
@@ -370,7 +381,8 @@ pub async fn slow_snapshot(side: &SideCluster<'_>) -> Result<(), String> {
     cluster.start(lagging, |_| {}).await?;
     cluster.power_off(failed);
     let messages = || side.net.counters().of(MessageKind::Snapshot).sent;
-    let (began, before) = (cluster.now(), messages());
+    let began = cluster.now();
+    let before = messages();
     client.put("key", "", None).await.must_succeed("a put that waits for the snapshot")?;
     // The leader sends about four chunks per second, however low the rate is, and each chunk is acknowledged.
     require_within("the number of the snapshot's messages", messages() - before, 6 * SECONDS..)?;

@@ -40,7 +40,8 @@ pub async fn unread_responses(side: &SideCluster<'_>) -> Result<(), String> {
         (config.snapshot_count, config.value_cache_bytes, config.limits.whole_list_bytes) = (5, 0, PART as usize);
     };
     let cluster = DrillCluster::bootstrap(side, 1, flags).await?;
-    let (client, size) = (cluster.client(0), 30_000 + side.below("size", 30_000));
+    let client = cluster.client(0);
+    let size = 30_000 + side.below("size", 30_000);
     let value = |number: u64| vec![number as u8; size as usize];
     for number in 0..KEYS {
         client.put(key(number), value(number), None).await.must_succeed("a put")?;
@@ -115,7 +116,8 @@ pub async fn unfinished_requests(side: &SideCluster<'_>) -> Result<(), String> {
     }
     cluster.sleep(REACTION).await;
     require_within("the number of requests that wait for memory", cluster.resource(0, "waiting_reservations"), 1..4)?;
-    let (began, size) = (cluster.now(), 70_000 + side.below("size", 500_000));
+    let began = cluster.now();
+    let size = 70_000 + side.below("size", 500_000);
     cluster.client(0).put("medium", vec![b'.'; size as usize], None).await.must_succeed("a put")?;
     require_within("the latency of a smaller request", cluster.now() - began, ..5 * REACTION)
 }
@@ -126,7 +128,8 @@ pub async fn unread_kinds(side: &SideCluster<'_>) -> Result<(), String> {
     const SMALL_CALLS: u64 = 50;
     const SMALL_BYTES: u64 = 3_500;
     let cluster = DrillCluster::bootstrap(side, 1, |_| {}).await?;
-    let (client, size) = (cluster.client(0), 70_000 + side.below("size", 50_000) as usize);
+    let client = cluster.client(0);
+    let size = 70_000 + side.below("size", 50_000) as usize;
     let lease = client.lease_grant(1_000, None).await.must_succeed("`lease grant`")?.id();
     let leased =
         |number| TxnOp::put(format!("{number}{}", ".".repeat(size / 4)), "", Some(PutOptions::new().with_lease(lease)));
@@ -166,7 +169,8 @@ pub async fn unread_kinds(side: &SideCluster<'_>) -> Result<(), String> {
     drop(watcher);
 
     put(SMALL_BYTES as usize).await?;
-    let (before, mut reader) = (used_after(&cluster, IDLE).await, SlowClient::connect(&cluster, 0).await?);
+    let before = used_after(&cluster, IDLE).await;
+    let mut reader = SlowClient::connect(&cluster, 0).await?;
     for _ in 0..SMALL_CALLS {
         reader.call("KV/Range", &get("large")).await?;
     }
@@ -180,8 +184,9 @@ pub async fn running_transactions(side: &SideCluster<'_>) -> Result<(), String> 
     const OPERATION_BYTES: u64 = 512;
     const RANGES: u64 = 8;
     let cluster = DrillCluster::bootstrap(side, 1, |config| config.value_cache_bytes = 0).await?;
-    let (client, size, count) =
-        (cluster.client(0), 100_000 + side.below("size", 100_000), 64 + side.below("count", 64));
+    let client = cluster.client(0);
+    let size = 100_000 + side.below("size", 100_000);
+    let count = 64 + side.below("count", 64);
     client.put("large", vec![b'.'; size as usize], None).await.must_succeed("a put")?;
     let puts = Vec::from_iter((0..count).map(|number| TxnOp::put(key(number), "", None)));
     client.txn(Txn::new().and_then(puts)).await.must_succeed("a transaction")?;
@@ -212,10 +217,12 @@ pub async fn absent_reader(side: &SideCluster<'_>) -> Result<(), String> {
     let flags = |config: &mut Config| {
         (config.capacity.bytes_per_connection, config.limits.whole_list_bytes) = (16 * LIMIT as usize, 64 << 10);
     };
-    let (cluster, size) = (DrillCluster::bootstrap(side, 1, flags).await?, 3_000 + side.below("size", 500));
+    let cluster = DrillCluster::bootstrap(side, 1, flags).await?;
+    let size = 3_000 + side.below("size", 500);
     let puts = Vec::from_iter((0..KEYS).map(|number| TxnOp::put(key(number), vec![b'.'; size as usize], None)));
     cluster.client(0).txn(Txn::new().and_then(puts)).await.must_succeed("a transaction")?;
-    let (before, mut reader) = (cluster.metric(0, RANGES)?, SlowClient::connect(&cluster, 0).await?);
+    let before = cluster.metric(0, RANGES)?;
+    let mut reader = SlowClient::connect(&cluster, 0).await?;
     for _ in 0..LIMIT / size + 10 {
         reader.call("KV/Range", &get(&key(0))).await?;
         cluster.sleep(REACTION / 20).await;
@@ -238,7 +245,8 @@ pub async fn absent_reader(side: &SideCluster<'_>) -> Result<(), String> {
 pub async fn large_events(side: &SideCluster<'_>) -> Result<(), String> {
     const CACHE_BYTES: u64 = 8 << 20;
     let cluster = DrillCluster::bootstrap(side, 1, |_| {}).await?;
-    let (client, size) = (cluster.client(0), 100_000 + side.below("size", 100_000));
+    let client = cluster.client(0);
+    let size = 100_000 + side.below("size", 100_000);
     client.put("large", vec![b'.'; size as usize], None).await.must_succeed("a put")?;
     let options = WatchOptions::new().with_prev_key();
     let (_watcher, mut responses) = client.watch("large", Some(options)).await.must_succeed("a watch")?;
@@ -257,12 +265,14 @@ pub async fn unread_lists(side: &SideCluster<'_>) -> Result<(), String> {
     /// The initial window of a stream, and its largest one.
     const WINDOWS: (u64, u64) = (64 << 10, 2 << 20);
     let cluster = DrillCluster::bootstrap(side, 1, |_| {}).await?;
-    let (client, size) = (cluster.client(0), 4_000 + side.below("size", 1_000));
+    let client = cluster.client(0);
+    let size = 4_000 + side.below("size", 1_000);
     cluster.leader_first().await?;
     for number in 0..ROLES {
         client.role_add(key(number) + &".".repeat(size as usize)).await.must_succeed("`role add`")?;
     }
-    let (before, mut reader) = (used_after(&cluster, IDLE).await, SlowClient::connect(&cluster, 0).await?);
+    let before = used_after(&cluster, IDLE).await;
+    let mut reader = SlowClient::connect(&cluster, 0).await?;
     for _ in 0..CALLS {
         let stream = reader.call("Auth/RoleList", &pb::AuthRoleListRequest {}).await?;
         reader.peer.send([data(stream, END_STREAM, &[])]).await.ok_or(CLOSED)?;
@@ -270,7 +280,8 @@ pub async fn unread_lists(side: &SideCluster<'_>) -> Result<(), String> {
     let held = before + CALLS * ROLES * size..CALLS * (ROLES * size + CALL_BYTES) + IDLE_BYTES;
     require_within("the memory of unread lists of roles", used_after(&cluster, REACTION).await, held)?;
 
-    let (mut watcher, request) = (SlowClient::connect(&cluster, 0).await?, watch(&".".repeat((ROLES * size) as usize)));
+    let mut watcher = SlowClient::connect(&cluster, 0).await?;
+    let request = watch(&".".repeat((ROLES * size) as usize));
     watcher.call("Watch/Watch", &request).await?;
     let window = WINDOWS.0 + watcher.read().await?[0].window - request.encoded_len() as u64 - 5;
     require_within("the window of a stream after a large request", window, WINDOWS.1 - WINDOWS.0..=WINDOWS.1)

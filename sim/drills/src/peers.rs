@@ -81,7 +81,8 @@ impl Follower {
         if self.log.get(prev) != Some(&prev_term) {
             let hint = self.log.iter().take(prev + 1).rposition(|term| *term <= prev_term);
             let hint = hint.expect("all logs have the committed entries");
-            let (hint_index, hint_term) = (Index(hint as u64), self.log[hint]);
+            let hint_index = Index(hint as u64);
+            let hint_term = self.log[hint];
             return Body::AppendRejected { prev_index, hint_index, hint_term, needs_snapshot: false };
         }
         for (index, entry) in (prev + 1..).zip(entries) {
@@ -100,7 +101,9 @@ impl Follower {
 fn append(log: &[Term], prev: u64, count: u64, commit: u64) -> Message {
     let entries = (0..).zip(log).skip(prev as usize + 1).take(count as usize);
     let entries = entries.map(|(index, &term)| Entry { term, index: Index(index), payload: Payload::Empty }).collect();
-    let (prev_index, prev_term, commit) = (Index(prev), log[prev as usize], Index(commit));
+    let prev_index = Index(prev);
+    let prev_term = log[prev as usize];
+    let commit = Index(commit);
     Message {
         term: log[log.len() - 1],
         body: Body::AppendRequest { prev_index, prev_term, entries, commit, quiet: false },
@@ -110,8 +113,10 @@ fn append(log: &[Term], prev: u64, count: u64, commit: u64) -> Message {
 /// Returns a vote request whose term and last entry are close to the follower's.
 fn vote_request(side: &SideCluster<'_>, follower: &Follower) -> Message {
     let near = |number: u64| number + side.below("offset", 3) - 1;
-    let (term, (last_term, last_index)) = (near(follower.term.0).max(2), follower.last());
-    let (last_term, last_index) = (Term(near(last_term.0).clamp(1, term - 1)), Index(near(last_index.0)));
+    let term = near(follower.term.0).max(2);
+    let (last_term, last_index) = follower.last();
+    let last_term = Term(near(last_term.0).clamp(1, term - 1));
+    let last_index = Index(near(last_index.0));
     let (pre_vote, force) = [(true, false), (false, false), (false, true)][side.below("kind", 3) as usize];
     Message { term: Term(term), body: Body::VoteRequest { pre_vote, last_index, last_term, force } }
 }
@@ -170,17 +175,21 @@ pub async fn random_messages(side: &SideCluster<'_>) -> Result<(), String> {
     let flags = |config: &mut Config| (config.snapshot_count, config.snapshot_catchup_entries) = (1, 0);
     let mut cluster = DrillCluster::bootstrap(side, 3, flags).await?;
     let [first, second, member] = cluster.leader_first().await?;
-    let (start, term) = (cluster.metric(member, COMMITTED)?, Term(cluster.metric(member, TERM)?));
+    let start = cluster.metric(member, COMMITTED)?;
+    let term = Term(cluster.metric(member, TERM)?);
     let mut peers = [
         cluster.replace_with_script(first, cluster.id(first), member)?,
         cluster.replace_with_script(second, cluster.id(second), member)?,
     ];
     cluster.sleep(PROMPT).await;
     // No message refers to an entry before `start`, so their terms do not matter.
-    let (mut log, mut commit, mut leader) = (vec![term; start as usize + 1], start, 0);
+    let mut log = vec![term; start as usize + 1];
+    let mut commit = start;
+    let mut leader = 0;
     let mut model = Follower { term, vote: None, leader: None, log: log.clone(), commit: Index(start) };
     let mut check = async |model: &mut Follower, from: usize, message: Message| {
-        let (request, due) = (describe(Some(&message)), model.respond(from, message.clone()));
+        let request = describe(Some(&message));
+        let due = model.respond(from, message.clone());
         let response = exchange(&cluster, &mut peers[from], message).await?;
         let actual = describe(response.as_ref());
         cluster.log([first, second][from], &format!("sends {request}, and gets {actual}"));
@@ -194,7 +203,8 @@ pub async fn random_messages(side: &SideCluster<'_>) -> Result<(), String> {
             log.truncate((commit + 1 + side.below("kept", log.len() as u64 - commit)) as usize);
         }
         log.extend(vec![term; 1 + side.below("entries", 2) as usize]);
-        let (last, oldest) = (log.len() as u64 - 1, start.max(model.commit.0 - 2));
+        let last = log.len() as u64 - 1;
+        let oldest = start.max(model.commit.0 - 2);
         if side.below("commit", 3) == 0 {
             commit = last;
         }
@@ -226,7 +236,8 @@ pub async fn unknown_peer(side: &SideCluster<'_>) -> Result<(), String> {
     let mut cluster = DrillCluster::bootstrap(side, 3, |config| config.heartbeat_interval = ELECTION / 20).await?;
     let [leader, follower, replaced] = cluster.leader_first().await?;
     cluster.client(follower).role_add("role").await.must_succeed("`role add`")?;
-    let (mut silent, began) = (cluster.replace_with_script(replaced, cluster.id(replaced), follower)?, cluster.now());
+    let mut silent = cluster.replace_with_script(replaced, cluster.id(replaced), follower)?;
+    let began = cluster.now();
     let mut probes = 0;
     while cluster.now() < began + 4 * ELECTION {
         let is_probe = |content| matches!(content, Content::Ask(Ask { question: Some(Question::LinkProbe(_)), .. }));
@@ -240,7 +251,9 @@ pub async fn unknown_peer(side: &SideCluster<'_>) -> Result<(), String> {
     let term = Term(cluster.metric(follower, TERM)?);
     let body = Body::VoteRequest { pre_vote: true, last_index: Index(1), last_term: term, force: false };
     let refusal = Message { term, body: Body::VoteResponse { pre_vote: true, granted: false } };
-    let (invalid, old, new) = ("no URL", "http://10.0.0.250:2380", "http://10.0.0.251:2380");
+    let invalid = "no URL";
+    let old = "http://10.0.0.250:2380";
+    let new = "http://10.0.0.251:2380";
     for (url, responds, changes) in
         [(invalid, false, 0), (old, true, 1), (old, true, 0), (new, true, 1), (invalid, true, 0)]
     {

@@ -35,7 +35,8 @@ pub async fn namespaced_proxy(side: &SideCluster<'_>) -> Result<(), String> {
     let cluster = DrillCluster::bootstrap(side, 3, |_| {}).await?;
     // The last key of each pair is the first one after the namespace.
     let namespaces: [(&[u8], &[u8]); 2] = [(b"tenant/", b"tenant0"), (b"t\xff", b"u")];
-    let ((namespace, after), direct) = (namespaces[side.below("namespace", 2) as usize], cluster.client(0));
+    let (namespace, after) = namespaces[side.below("namespace", 2) as usize];
+    let direct = cluster.client(0);
     let outside = BTreeMap::from([b"t", after].map(|key| (key.to_vec(), Vec::new())));
     for key in outside.keys() {
         direct.put(key.clone(), "", None).await.must_succeed("a put")?;

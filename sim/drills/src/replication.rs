@@ -24,10 +24,12 @@ pub async fn lagging_follower(side: &SideCluster<'_>) -> Result<(), String> {
     let flags = |config: &mut Config| (config.snapshot_count, config.snapshot_catchup_entries) = (5, 0);
     let mut cluster = DrillCluster::bootstrap(side, 3, flags).await?;
     let ([leader, lagging, _], size) = (cluster.leader_first().await?, 2_000 + side.below("size", 2_000));
-    let (client, sent) = (cluster.client(leader), || side.net.counters().of(MessageKind::Append).sent_bytes);
+    let client = cluster.client(leader);
+    let sent = || side.net.counters().of(MessageKind::Append).sent_bytes;
     cluster.power_off(lagging);
     cluster.sleep(PROMPT).await;
-    let (before, snapshots) = (sent(), cluster.snapshots_sent(leader));
+    let before = sent();
+    let snapshots = cluster.snapshots_sent(leader);
     for number in 0..KEYS {
         client.put(key(number), vec![b'.'; size as usize], None).await.must_succeed("a put")?;
     }
@@ -84,7 +86,8 @@ pub async fn slow_apply(side: &SideCluster<'_>) -> Result<(), String> {
         let txn = Txn::new().when([Compare::value(key(0), CompareOp::Greater, "a")]);
         cluster.promptly("a transaction", client.txn(txn.and_then([TxnOp::put(key(0), "", None)]))).await?;
         cluster.sleep(PROMPT).await;
-        let (before, keys) = (cluster.metric(follower, COMMITTED)?, limit / size + 10);
+        let before = cluster.metric(follower, COMMITTED)?;
+        let keys = limit / size + 10;
         for number in 0..keys {
             cluster.promptly("a put", client.put(key(number), vec![b'.'; size as usize], None)).await?;
             cluster.sleep(PROMPT / 30).await;
@@ -96,7 +99,8 @@ pub async fn slow_apply(side: &SideCluster<'_>) -> Result<(), String> {
         cluster.await_metrics(follower, &[(KEYS_TOTAL, keys)]).await?;
     }
 
-    let (client, limit) = (cluster.client(follower), 5 * LIMIT);
+    let client = cluster.client(follower);
+    let limit = 5 * LIMIT;
     cluster.disk(leader).set_faults(|faults| faults.slow_read = Some(READ..READ + PROMPT));
     let txn = Txn::new().when([Compare::value(key(0), CompareOp::Greater, "a")]);
     cluster.promptly("a transaction", client.txn(txn.and_then([TxnOp::put(key(0), "", None)]))).await?;
@@ -120,8 +124,10 @@ pub async fn slow_apply(side: &SideCluster<'_>) -> Result<(), String> {
 pub async fn diverged_log(side: &SideCluster<'_>) -> Result<(), String> {
     const APPENDS_MAX: u64 = 20;
     let cluster = DrillCluster::bootstrap(side, 3, |_| {}).await?;
-    let ([old, other, third], keys) = (cluster.leader_first().await?, 40 + side.below("keys", 20));
-    let (client, partition) = (cluster.client(old), cluster.isolate(old));
+    let [old, other, third] = cluster.leader_first().await?;
+    let keys = 40 + side.below("keys", 20);
+    let client = cluster.client(old);
+    let partition = cluster.isolate(old);
     cluster
         .require_waiting(
             "a put on an isolated leader",
@@ -185,7 +191,8 @@ pub async fn reelected_sender(side: &SideCluster<'_>) -> Result<(), String> {
     cluster.sleep(Duration::from_secs(1)).await;
     let others = Kinds::ALL.names().filter(|kind| *kind != MessageKind::Snapshot.name());
     cluster.cut(Kinds::named(others)?, |from, to| from == lagging || to == lagging);
-    let (client, partition) = (cluster.client(leader), cluster.isolate(third));
+    let client = cluster.client(leader);
+    let partition = cluster.isolate(third);
     // The third member lacks this entry, so it cannot win the election.
     cluster.require_waiting("a put without a quorum", PROMPT, client.put(key(0), "", None)).await?;
     cluster.await_metrics(leader, &[(IS_LEADER, 0)]).await?;
@@ -209,8 +216,10 @@ pub async fn writes_during_snapshot(side: &SideCluster<'_>) -> Result<(), String
     };
     let (cluster, [leader, lagging, _]) = begin_snapshot(side, 4, flags).await?;
     cluster.sleep(Duration::from_secs(1)).await;
-    let (client, sent_before) = (cluster.client(leader), cluster.metric(leader, SENT).unwrap_or(0));
-    let (size, mut revision) = (4_000 + side.below("write-size", 4_000) as usize, 0);
+    let client = cluster.client(leader);
+    let sent_before = cluster.metric(leader, SENT).unwrap_or(0);
+    let size = 4_000 + side.below("write-size", 4_000) as usize;
+    let mut revision = 0;
     for number in SNAPSHOT_KEYS..SNAPSHOT_KEYS + (3 * MEMORY_BYTES / size) as u64 {
         let put =
             client.put(key(SNAPSHOT_KEYS), value(number) + &".".repeat(size), None).await.must_succeed("a put")?;
@@ -243,8 +252,10 @@ pub async fn full_spool(side: &SideCluster<'_>) -> Result<(), String> {
         |config: &mut Config| (config.raft_log_bytes, config.limits.retained_bytes) = (16 << 10, LIMIT as usize);
     let (cluster, [leader, lagging, _]) = begin_snapshot(side, 6, flags).await?;
     cluster.sleep(Duration::from_secs(1)).await;
-    let (client, size, mut peak, mut revision) =
-        (cluster.client(leader), 200_000 + side.below("write-size", 50_000), 0, 0);
+    let client = cluster.client(leader);
+    let size = 200_000 + side.below("write-size", 50_000);
+    let mut peak = 0;
+    let mut revision = 0;
     // The last value is empty, so that the second snapshot is small.
     for size in (0..2 * LIMIT / size + 5).map(|_| size).chain([0]) {
         let put = client.put(key(SNAPSHOT_KEYS), vec![b'.'; size as usize], None).await.must_succeed("a put")?;

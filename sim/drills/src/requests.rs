@@ -23,14 +23,18 @@ use super::{MustSucceed, WATCH, require_equal, require_rejection, require_verdic
 pub async fn invalid_requests(side: &SideCluster<'_>) -> Result<(), String> {
     const KEYS: u64 = 12;
     const UNDECODABLE: &str = "grpc: error unmarshalling request";
-    let (ops_max, bytes_max) = (10 + side.below("ops", 10) as usize, 20_000 + side.below("bytes", 20_000) as usize);
+    let ops_max = 10 + side.below("ops", 10) as usize;
+    let bytes_max = 20_000 + side.below("bytes", 20_000) as usize;
     let flags = |config: &mut Config| (config.max_txn_ops, config.max_request_bytes) = (ops_max, bytes_max);
     let cluster = DrillCluster::bootstrap(side, 1, flags).await?;
     let client = cluster.client(0);
     for _ in 0..100 {
-        let (mut ops, mut puts, mut deleted) = (Vec::new(), Vec::new(), BTreeSet::new());
+        let mut ops = Vec::new();
+        let mut puts = Vec::new();
+        let mut deleted = BTreeSet::new();
         for _ in 0..2 + side.below("op", 4) {
-            let (first, length) = (side.below("key", KEYS), side.below("length", 5));
+            let first = side.below("key", KEYS);
+            let length = side.below("length", 5);
             let range = (0 < length).then(|| DeleteOptions::new().with_range(key(first + length)));
             if side.below("op", 3) == 0 {
                 let put = || [TxnOp::put(key(first), "", None)];
@@ -50,7 +54,8 @@ pub async fn invalid_requests(side: &SideCluster<'_>) -> Result<(), String> {
 
     let gets = |count| vec![TxnOp::get("key", None); count];
     for excess in [0, 1] {
-        let (count, outer) = (ops_max + excess, 1 + side.below("outer", 5) as usize);
+        let count = ops_max + excess;
+        let outer = 1 + side.below("outer", 5) as usize;
         let nested = [gets(outer - 1), vec![TxnOp::txn(Txn::new().or_else(gets(count - outer)))]].concat();
         let deep = (1..TXN_DEPTH_MAX + excess).fold(Txn::new(), |inner, _| Txn::new().and_then([TxnOp::txn(inner)]));
         let txns = [
@@ -150,8 +155,9 @@ pub async fn many_watchers(side: &SideCluster<'_>) -> Result<(), String> {
         config.watch_fragment_bytes = Some(FRAGMENT_BYTES);
     };
     let cluster = DrillCluster::bootstrap(side, 1, flags).await?;
-    let (client, mut first, mut second) =
-        (cluster.client(0), Stream::open(&cluster).await?, Stream::open(&cluster).await?);
+    let client = cluster.client(0);
+    let mut first = Stream::open(&cluster).await?;
+    let mut second = Stream::open(&cluster).await?;
     let too_many = || Err("evenkeel: too many watchers".to_owned());
     let requests = [
         (watch_with_id(1), Ok(1)),
@@ -181,7 +187,8 @@ pub async fn many_watchers(side: &SideCluster<'_>) -> Result<(), String> {
         require_equal("the response to a cancellation", (canceled.watch_id, canceled.canceled), (watch_id, true))?;
         require_equal("the next ID after a cancellation", first.create(watch_with_id(0)).await?, Ok(next))?;
     }
-    let (keys, size) = (10 + side.below("keys", 20), 200 + side.below("size", 600) as usize);
+    let keys = 10 + side.below("keys", 20);
+    let size = 200 + side.below("size", 600) as usize;
     let puts = Vec::from_iter((0..keys).map(|number| TxnOp::put(key(number), vec![b'.'; size], None)));
     client.txn(Txn::new().and_then(puts)).await.must_succeed("a transaction")?;
     let responses = [first.next().await?, first.next().await?, first.next().await?];
@@ -210,7 +217,8 @@ pub async fn many_watchers(side: &SideCluster<'_>) -> Result<(), String> {
 pub async fn idle_watches(side: &SideCluster<'_>) -> Result<(), String> {
     let interval = Duration::from_millis(500 + side.below("interval", 1_000));
     let mut cluster = DrillCluster::bootstrap(side, 1, |it| it.watch_progress_notify_interval = interval).await?;
-    let (writer, client) = (cluster.client(0), cluster.balanced_client(|options| options));
+    let writer = cluster.client(0);
+    let client = cluster.balanced_client(|options| options);
     let (watcher, mut responses) = client
         .watch("key", Some(WatchOptions::new().with_prefix().with_progress_notify()))
         .await

@@ -54,7 +54,8 @@ pub async fn foreign_server(side: &SideCluster<'_>) -> Result<(), String> {
     let options = side.client_options(None).with_connector(Arc::new(Socket(Mutex::new(Some(Box::new(near))))));
     let shown = format!("{:?}", options.clone().with_user("alice", "secret"));
     require(shown.contains("alice") && !shown.contains("secret"), || format!("the options are logged as {shown:?}"))?;
-    let (client, watch) = (Client::from(Channel::pinned("http://script:2379", options)), Call::write(WATCH));
+    let client = Client::from(Channel::pinned("http://script:2379", options));
+    let watch = Call::write(WATCH);
     let accept = async {
         far.read_exact(&mut [0; PREFACE.len()]).await.ok()?;
         let mut server = Peer::new(Box::new(far));
@@ -65,8 +66,8 @@ pub async fn foreign_server(side: &SideCluster<'_>) -> Result<(), String> {
         Some((server, stream))
     };
     let (opened, accepted) = join(client.channel().stream(&watch), accept).await;
-    let ((_requests, mut responses), (mut server, stream)) =
-        (opened.must_succeed("a stream")?, accepted.ok_or(CLOSED)?);
+    let (_requests, mut responses) = opened.must_succeed("a stream")?;
+    let (mut server, stream) = accepted.ok_or(CLOSED)?;
 
     require_resets(&client, &mut server).await?;
     let large = Call::write(HEALTH).with_metadata("large", ".".repeat(HEADER_BYTES_MAX));
@@ -96,8 +97,8 @@ async fn require_resets(client: &Client, server: &mut Peer) -> Result<(), String
             server.send([frame(RST_STREAM, 0, stream, &code.to_be_bytes())]).await.ok_or(CLOSED)
         };
         let (outcome, reset) = join(client.put("key", "", None), reset).await;
-        let (error, is_refused) =
-            (reset.and(outcome.err().ok_or("a put that is reset succeeds"))?, name == "RefusedStream");
+        let error = reset.and(outcome.err().ok_or("a put that is reset succeeds"))?;
+        let is_refused = name == "RefusedStream";
         require(error.may_have_happened() != is_refused && (is_refused || error.message().ends_with(name)), || {
             format!("a put that is reset with {name} ends with {error:?}")
         })?;

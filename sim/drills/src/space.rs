@@ -61,7 +61,8 @@ pub async fn tiny_values(side: &SideCluster<'_>) -> Result<(), String> {
         (config.wal_segment_bytes, config.snapshot_count) = (4 << 10, 5);
         (config.limits.collect_slack, config.limits.collect_values, config.limits.collect_look) = (0, 1, PROMPT / 10);
     };
-    let (cluster, keys) = (DrillCluster::bootstrap(side, 1, flags).await?, 30 + writes(side));
+    let cluster = DrillCluster::bootstrap(side, 1, flags).await?;
+    let keys = 30 + writes(side);
     cluster.write(0, 0..keys).await?;
     cluster.leader_first().await?;
     // Values are moved only out of the segments before a checkpoint, so each round adds one.

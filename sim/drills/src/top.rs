@@ -66,7 +66,9 @@ impl Model {
 
 /// A client sends random requests during a sample. The sample and the metrics must show exactly those.
 pub async fn counts_exactly(side: &SideCluster<'_>, cluster: &DrillCluster<'_>) -> Result<(), String> {
-    let (client, mut model, mut watches) = (cluster.client(0), Model::default(), Vec::new());
+    let client = cluster.client(0);
+    let mut model = Model::default();
+    let mut watches = Vec::new();
     let load = async {
         cluster.sleep(PROMPT).await;
         for _ in 0..20 {
@@ -104,13 +106,12 @@ pub async fn counts_exactly(side: &SideCluster<'_>, cluster: &DrillCluster<'_>) 
     let (report, loaded) = join(sample(&client, INTERVAL), load).await;
     let report = loaded.and(report.must_succeed("`top`"))?;
 
-    let (mut stored, mut by_prefix) = (BTreeMap::new(), BTreeMap::new());
+    let mut stored = BTreeMap::new();
+    let mut by_prefix = BTreeMap::new();
     model.sizes.iter().for_each(|(key, bytes)| add(&mut stored, prefix_of(key), [1, *bytes]));
     model.operations.iter().for_each(|(key, counts)| add(&mut by_prefix, prefix_of(key), *counts));
-    let (operations, history) = (
-        |row: &Row| [row.reads, row.writes, row.received_bytes],
-        |row: &Row| [row.history_versions, row.history_bytes],
-    );
+    let operations = |row: &Row| [row.reads, row.writes, row.received_bytes];
+    let history = |row: &Row| [row.history_versions, row.history_bytes];
     require_equal("the keys in `top`", &numbers(&report.stored, |row| [row.keys, row.bytes]), &stored)?;
     require_equal("the history in `top`", &numbers(&report.stored, history), &model.history)?;
     require_equal("the operations by key in `top`", &numbers(&report.keys, operations), &model.operations)?;
@@ -160,7 +161,8 @@ pub async fn many_prefixes(side: &SideCluster<'_>) -> Result<(), String> {
     const SERIES: usize = 100;
     const KEYS: &str = "evenkeel_prefix_keys";
     let cluster = DrillCluster::bootstrap(side, 1, |_| {}).await?;
-    let (client, count) = (cluster.client(0), 2 * ROWS + 1 + side.below("count", 100) as usize);
+    let client = cluster.client(0);
+    let count = 2 * ROWS + 1 + side.below("count", 100) as usize;
     // The sizes differ, and the largest prefixes are among those that fill the table before its first eviction.
     let step = 1 + 2 * side.below("order", ROWS as u64) as usize;
     let size = |number| if number < 2 * ROWS { 1 + number * step % (2 * ROWS) } else { 0 };

@@ -27,15 +27,14 @@ const SPARE_MACHINES: u64 = 2;
 const DOWN_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub fn up(args: &UpArgs, out: &mut dyn Write) -> Result<Status, Error> {
-    let (mut env, spec) = (setup::environment(&args.common)?, setup::programs(&args.common)?);
+    let mut env = setup::environment(&args.common)?;
+    let spec = setup::programs(&args.common)?;
     env.spare_machines = SPARE_MACHINES;
     if let Some(path) = &args.env_file {
         writable(path)?;
     }
-    let (scenario, programs) = (
-        format!("scn = 2\nname = 'up'\n[cluster]\nnodes = {}", args.common.members),
-        Spec { is_interactive: true, output: Some("/dev/stderr".into()), ..spec },
-    );
+    let scenario = format!("scn = 2\nname = 'up'\n[cluster]\nnodes = {}", args.common.members);
+    let programs = Spec { is_interactive: true, output: Some("/dev/stderr".into()), ..spec };
     let job = Job {
         title: "up".to_owned(),
         origin: Origin::Written,
@@ -46,11 +45,14 @@ pub fn up(args: &UpArgs, out: &mut dyn Write) -> Result<Status, Error> {
         programs: Some(programs),
     };
     take_charge()?;
-    let (mut workers, mut printer) = (Workers(vec![Worker::start(job)?]), Printer::new(&args.common, Vec::new(), out));
-    let (socket, output) = (workers.0[0].directory().join("control"), workers.0[0].take_output());
+    let mut workers = Workers(vec![Worker::start(job)?]);
+    let mut printer = Printer::new(&args.common, Vec::new(), out);
+    let socket = workers.0[0].directory().join("control");
+    let output = workers.0[0].take_output();
     let (ready, variables) = mpsc::sync_channel(1);
     std::thread::spawn(move || BufReader::new(output).lines().next().map(|line| ready.send(line)));
-    let (mut is_stopping, mut env_file) = (false, None);
+    let mut is_stopping = false;
+    let mut env_file = None;
     let worker = loop {
         if let Ok(Ok(line)) = variables.try_recv()
             && args.common.command.is_empty()
@@ -114,7 +116,8 @@ fn path_of(socket: &Socket) -> Result<PathBuf, Error> {
 
 fn request(socket: &Path, request: &Request) -> Result<Value, Error> {
     let exchange = || -> std::io::Result<Response> {
-        let (mut stream, mut line) = (UnixStream::connect(socket)?, String::new());
+        let mut stream = UnixStream::connect(socket)?;
+        let mut line = String::new();
         writeln!(stream, "{}", json!(request))?;
         BufReader::new(stream).read_line(&mut line)?;
         serde_json::from_str(&line).map_err(|_| std::io::ErrorKind::UnexpectedEof.into())
@@ -133,7 +136,9 @@ pub fn send(socket: &Socket, command: &Request, out: &mut dyn Write) -> Result<S
 }
 
 pub fn down(socket: &Socket, out: &mut dyn Write) -> Result<Status, Error> {
-    let (status, path, began) = (send(socket, &Request::Stop, out)?, path_of(socket)?, Instant::now());
+    let status = send(socket, &Request::Stop, out)?;
+    let path = path_of(socket)?;
+    let began = Instant::now();
     while path.exists() {
         if DOWN_TIMEOUT < began.elapsed() {
             return Err(usage(format!("the cluster is still stopping after {} s", DOWN_TIMEOUT.as_secs())));

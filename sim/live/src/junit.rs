@@ -20,13 +20,16 @@ fn escaped(text: &str) -> String {
 
 pub fn render(cases: &[Case]) -> String {
     let count = |status| cases.iter().filter(|case| case.status == status).count();
-    let (tests, failures, errors) = (cases.len(), count(Status::Failed), count(Status::Incomplete));
+    let tests = cases.len();
+    let failures = count(Status::Failed);
+    let errors = count(Status::Incomplete);
     let mut lines = vec![
         r#"<?xml version="1.0" encoding="UTF-8"?>"#.to_owned(),
         format!(r#"<testsuite name="evenkeel-live" tests="{tests}" failures="{failures}" errors="{errors}">"#),
     ];
     for case in cases {
-        let (name, message) = (escaped(&case.name), escaped(&case.message));
+        let name = escaped(&case.name);
+        let message = escaped(&case.message);
         let text = Vec::from_iter(case.lines.iter().map(|line| escaped(line))).join("\n");
         let body = match case.status {
             Status::Passed => format!("<system-out>{text}</system-out>"),

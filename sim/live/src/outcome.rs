@@ -204,11 +204,13 @@ impl Outcome {
     /// Returns the scenario without the cluster settings that have their defaults.
     fn scenario(&self) -> String {
         let cluster = Cluster::defaults().expect("every setting has a default");
-        let (text, usual) = (self.resolved.to_toml(), Resolved { cluster, ..self.resolved.clone() }.to_toml());
+        let text = self.resolved.to_toml();
+        let usual = Resolved { cluster, ..self.resolved.clone() }.to_toml();
         let settings = |text: &str| {
             text.split("\n\n").find_map(|it| it.strip_prefix("[cluster]\n")).unwrap_or_default().to_owned()
         };
-        let (own, usual) = (settings(&text), settings(&usual));
+        let own = settings(&text);
+        let usual = settings(&usual);
         let kept = own.lines().filter(|line| line.starts_with("nodes ") || usual.lines().all(|it| it != *line));
         text.replacen(&own, &Vec::from_iter(kept).join("\n"), 1)
     }
@@ -235,7 +237,8 @@ impl Outcome {
 
     /// Returns the HTML report. `command` repeats the run.
     pub fn page(&self, command: &str) -> String {
-        let (trace, resolved) = (self.trace(), &self.resolved);
+        let trace = self.trace();
+        let resolved = &self.resolved;
         let build =
             [("store", self.job.env.store.command[0].clone()), ("evenkeel-live", env!("CARGO_PKG_VERSION").to_owned())];
         render(&Source {

@@ -94,8 +94,10 @@ impl<'a> Printer<'a> {
         let warnings =
             Vec::from_iter(warnings.filter(|((check, it), _)| self.warned.insert(check.clone()) || is_failure(it)));
         self.count(outcome);
-        let (place, is_kept) = (outcome.place(&self.args.out), *status != Status::Passed || !warnings.is_empty());
-        let (command, rank) = (self.command(&place, outcome), (*status, !summary.warnings.is_empty()));
+        let place = outcome.place(&self.args.out);
+        let is_kept = *status != Status::Passed || !warnings.is_empty();
+        let command = self.command(&place, outcome);
+        let rank = (*status, !summary.warnings.is_empty());
         let calls = if job.programs.is_some() {
             summary.calls
         } else {
@@ -108,7 +110,9 @@ impl<'a> Printer<'a> {
         };
         let counted = |count: u64, what: &str| if 0 < count { format!(", {count} {what}") } else { String::new() };
         let stated = counted(summary.assertions, "assertions") + &counted(summary.restarts, "failed exits");
-        let (word, seconds, title) = (status.word(), outcome.took.as_secs_f64(), inert(&job.title));
+        let word = status.word();
+        let seconds = outcome.took.as_secs_f64();
+        let title = inert(&job.title);
         self.say(&format!("{position:>7}  {word:<10} {seconds:>4.0} s {calls:>6} calls{stated}  {title}{faults}"))?;
         let mut lines = match &failure {
             Some(_) => outcome.timeline(),

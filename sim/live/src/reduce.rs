@@ -13,14 +13,17 @@ const TRIES_MAX: usize = 24;
 
 /// Returns a run with fewer steps that fails the same check, if one is found.
 pub fn reduce(job: &Job, check: &str, parallel: usize, printer: &mut Printer<'_>) -> Result<Option<Outcome>, Error> {
-    let (original, mut best, mut tried) = (resolve(job)?, None, Vec::new());
+    let original = resolve(job)?;
+    let mut best = None;
+    let mut tried = Vec::new();
     let mut steps = original.steps.clone();
     while 1 < steps.len() && tried.len() < TRIES_MAX {
         printer.say(&format!(
             "Looking for the failure with fewer than {} steps. Use --no-reduce to skip this.",
             steps.len()
         ))?;
-        let (size, name) = (steps.len().div_ceil(4), format!("{}-reduced", original.name));
+        let size = steps.len().div_ceil(4);
+        let name = format!("{}-reduced", original.name);
         let without = |part: &[Step]| Vec::from_iter(steps.iter().filter(|step| !part.contains(step)).cloned());
         let candidates = steps.chunks(size).map(<[Step]>::to_vec).chain(steps.chunks(size).map(without));
         let jobs = candidates.filter_map(|steps| {

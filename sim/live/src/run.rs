@@ -84,8 +84,8 @@ fn written(
     let planned = Plan::of_cells(paths, seeds.clone(), cell, &WORLD)?;
     planned.warn();
     for file in planned.files {
-        let (text, seeds) =
-            (plan::read(&file.path)?.0, seeds.clone().unwrap_or(file.seeds.start..file.seeds.start + 1));
+        let text = plan::read(&file.path)?.0;
+        let seeds = seeds.clone().unwrap_or(file.seeds.start..file.seeds.start + 1);
         if RUNS_MAX
             < (seeds.end - seeds.start).saturating_mul(file.chosen.len() as u64).saturating_add(jobs.len() as u64)
         {
@@ -113,7 +113,8 @@ fn probe(env: &ProcessEnv) -> Result<Option<String>, Error> {
 }
 
 pub fn run(args: &RunArgs, out: &mut dyn Write) -> Result<Status, Error> {
-    let (env, seeds) = (setup::environment(&args.common)?, args.seed.map(|seed| seed..seed + 1).or(args.seeds.clone()));
+    let env = setup::environment(&args.common)?;
+    let seeds = args.seed.map(|seed| seed..seed + 1).or(args.seeds.clone());
     let spec = (!args.common.command.is_empty()).then(|| setup::programs(&args.common)).transpose()?;
     let spec = spec.map(|spec| Spec {
         recovery: Duration::from_secs(args.recovery),

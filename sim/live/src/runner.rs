@@ -55,14 +55,16 @@ impl<'a> Runner<'a> {
     }
 
     fn window(&self) -> Window {
-        let (nodes, restores) = (self.args.common.members, self.env.store.restore_binary().is_some());
+        let nodes = self.args.common.members;
+        let restores = self.env.store.restore_binary().is_some();
         let usual = Window { nodes, restores, ..Window::default() };
         Window { length_ms: self.args.duration.map_or(usual.length_ms, |seconds| seconds as f64 * 1e3), ..usual }
     }
 
     /// Returns the function that makes a job of a generated scenario.
     fn jobs(&self, origin: Origin) -> impl Fn(String, &Draft) -> Job + use<> {
-        let (env, programs) = (self.env.clone(), self.spec.clone());
+        let env = self.env.clone();
+        let programs = self.spec.clone();
         move |title, draft| Job {
             title,
             origin,
@@ -131,7 +133,8 @@ impl<'a> Runner<'a> {
     }
 
     fn without_faults(&self, window: Window, explores: bool, copies: usize) -> Result<Vec<Outcome>, Error> {
-        let (mut job, mut outcomes) = (self.jobs(Origin::Clean)("no faults".to_owned(), &clean(window)), Vec::new());
+        let mut job = self.jobs(Origin::Clean)("no faults".to_owned(), &clean(window));
+        let mut outcomes = Vec::new();
         job.programs.iter_mut().for_each(|spec| spec.explores = explores);
         run_all(std::iter::repeat_n(job, copies), copies, |outcome| {
             let has_passed = outcome.status == Status::Passed;
@@ -144,7 +147,8 @@ impl<'a> Runner<'a> {
     /// Runs the program without faults. Unless `--jobs` is given, two such runs at once show whether its copies can coexist.
     fn first_run(&mut self) -> Result<Outcome, Error> {
         self.printer.say("Running the program without faults. It has 10 minutes to connect to ETCD_ENDPOINTS.")?;
-        let (copies, explores) = (if self.args.jobs.is_none() { 2 } else { 1 }, self.args.ready.is_none());
+        let copies = if self.args.jobs.is_none() { 2 } else { 1 };
+        let explores = self.args.ready.is_none();
         let is_smooth = |it: &Outcome| it.status == Status::Passed && it.summary.restarts == 0;
         let mut outcomes = self.without_faults(self.window(), explores, copies)?;
         if 1 < copies && outcomes.iter().any(may_be_conflict) {
@@ -182,7 +186,8 @@ impl<'a> Runner<'a> {
             )?;
         }
         if self.args.aim {
-            let (drafts, job) = (aimed(&first.summary.groups, window), self.jobs(Origin::Aimed));
+            let drafts = aimed(&first.summary.groups, window);
+            let job = self.jobs(Origin::Aimed);
             self.printer.say(&format!("Aiming {} faults at its calls.", drafts.len()))?;
             self.execute(drafts.iter().map(|it| job(it.about.clone(), it)), drafts.len() as u64)?;
             if drafts.is_empty() {
@@ -214,7 +219,8 @@ impl<'a> Runner<'a> {
             return Ok(());
         }
         self.printer.say(&format!("Repeating that run {times} times, because its timing varies."))?;
-        let (mut count, mut again) = (0, 0);
+        let mut count = 0;
+        let mut again = 0;
         run_all(std::iter::repeat_n(job, times), self.parallel, |outcome| {
             count += 1;
             again += usize::from(outcome.failure().is_some_and(|(other, _)| other == check));

@@ -74,7 +74,8 @@ impl Worker {
 
     /// Returns the outcome of a worker that has exited.
     pub fn finish(mut self) -> Result<Outcome, Error> {
-        let (status, result) = (self.child.wait()?, std::fs::read(self.directory.path().join(RESULT)));
+        let status = self.child.wait()?;
+        let result = std::fs::read(self.directory.path().join(RESULT));
         let result = result.ok().and_then(|json| serde_json::from_slice(&json).ok());
         let result = result.ok_or_else(|| format!("the run's process ended without a result ({status})"));
         Outcome::new(self.job, result, self.directory, self.began.elapsed())
@@ -107,7 +108,8 @@ pub fn run_all(
     parallel: usize,
     mut done: impl FnMut(Outcome) -> Result<bool, Error>,
 ) -> Result<(), Error> {
-    let (mut jobs, mut workers) = (jobs.into_iter(), Workers::default());
+    let mut jobs = jobs.into_iter();
+    let mut workers = Workers::default();
     while !is_interrupted() {
         if workers.0.len() < parallel
             && let Some(job) = jobs.next()

@@ -84,7 +84,8 @@ pub fn clean_up(directory: &Path) -> ! {
 }
 
 fn execute(job: Job, directory: &Path) -> Result<RealRunResult, Error> {
-    let (scenario, mut skipped) = (checked(&job.scenario, &job.title, &WORLD)?, Vec::new());
+    let scenario = checked(&job.scenario, &job.title, &WORLD)?;
+    let mut skipped = Vec::new();
     let extras = Extras { trace: Some(directory.join(TRACE)), window: None };
     let report = run_with(&scenario, &scenario.cells()[job.cell], job.seed, &extras, |input| {
         let end;

@@ -50,11 +50,13 @@ struct Measurement {
 
 /// Measures the coverage and prints the report.
 pub fn measure(args: &Args) -> Result<()> {
-    let (root, work) = (Path::new("."), Path::new(WORK));
+    let root = Path::new(".");
+    let work = Path::new(WORK);
     let sources = source::load(root)?;
     let exclusions = Exclusions::load(root, &sources)?;
     let _lock = files::lock(work)?;
-    let (saved, hash) = (work.join("measurement.json"), sources.iter().map(|source| &source.text).fold(0, files::hash));
+    let saved = work.join("measurement.json");
+    let hash = sources.iter().map(|source| &source.text).fold(0, files::hash);
     if !args.reuse {
         files::write(&saved, serde_json::to_vec(&run(&args.options, work, hash)?)?)?;
     }
@@ -77,11 +79,14 @@ pub fn measure(args: &Args) -> Result<()> {
 }
 
 fn run(options: &Options, work: &Path, sources: u64) -> Result<Measurement> {
-    let (profdata, cov) = (llvm_tool("llvm-profdata", "LLVM_PROFDATA")?, llvm_tool("llvm-cov", "LLVM_COV")?);
+    let profdata = llvm_tool("llvm-profdata", "LLVM_PROFDATA")?;
+    let cov = llvm_tool("llvm-cov", "LLVM_COV")?;
     eprintln!("1/3 building the simulator with coverage counters");
     output(&mut options.build(Path::new("."), work, FLAGS)?)?;
 
-    let (seeds, raw, out) = (options.seeds(), work.join("counters"), work.join("fuzz"));
+    let seeds = options.seeds();
+    let raw = work.join("counters");
+    let out = work.join("fuzz");
     eprintln!("2/3 running the seeds {seeds:?}");
     files::empty_directory(&raw)?;
     files::empty_directory(&out)?;

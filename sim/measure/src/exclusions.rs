@@ -81,7 +81,8 @@ impl Exclusions {
         for (source, function) in functions() {
             let line = *function.lines.start();
             if !source.is_simulated(line) && !self.entries.iter().any(|entry| entry.contains(source, line)) {
-                let (path, name) = (&source.path, &function.name);
+                let path = &source.path;
+                let name = &function.name;
                 problems.push(format!("{path}::{name} is not compiled into the simulator, and needs an entry"));
             }
         }

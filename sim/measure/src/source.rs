@@ -52,7 +52,8 @@ impl Source {
         scan.not_simulated.extend((!simulated).then_some(1..=usize::MAX));
         scan.conditional(&syntax.attrs, &syntax, |scan| scan.visit_file(&syntax));
         let Scan { functions, not_shipped, not_simulated, modules, .. } = scan;
-        let (package, path) = (package.to_owned(), path.to_owned());
+        let package = package.to_owned();
+        let path = path.to_owned();
         Ok((Source { package, path, text, syntax, functions, not_shipped, not_simulated }, modules))
     }
 
@@ -113,7 +114,8 @@ fn shipped_packages(root: &Path) -> Result<BTreeSet<String>> {
     let workspace = manifest("")?;
     let directory_of =
         |name: &String| workspace.get("workspace")?.get("dependencies")?.get(name)?.get("path")?.as_str();
-    let (mut packages, mut pending) = (BTreeSet::new(), vec!["server", "client"]);
+    let mut packages = BTreeSet::new();
+    let mut pending = vec!["server", "client"];
     while let Some(package) = pending.pop() {
         let manifest = manifest(package)?;
         let is_macro = manifest.get("lib").is_some_and(|lib| lib.get("proc-macro").is_some());

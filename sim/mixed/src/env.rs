@@ -165,7 +165,8 @@ impl old::env::Network for Old<dyn Network> {
     }
 
     fn listen(&self, url: &str) -> Option<mpsc::Receiver<old::env::Accepted>> {
-        let (mut port, (sender, accepted)) = (self.0.listen(url)?, mpsc::channel(1));
+        let mut port = self.0.listen(url)?;
+        let (sender, accepted) = mpsc::channel(1);
         tokio::spawn(async move {
             let forward = async {
                 while let Some(Accepted { io, name }) = port.recv().await {

@@ -95,7 +95,8 @@ pub struct Assessment {
 impl Assessment {
     /// Assesses a statement about many runs. `holds` is `None` if it is undecided.
     fn new(id: &str, cell: Option<&Cell>, holds: Option<bool>, met_so_far: bool, detail: String) -> Assessment {
-        let (decided, holds) = (holds.is_some(), holds.unwrap_or(true));
+        let decided = holds.is_some();
+        let holds = holds.unwrap_or(true);
         let verdict = ExpectationVerdict { expect: id.to_owned(), cell: cell.cloned(), holds, asked: true, detail };
         Assessment { verdict, decided, met_so_far, cells: cell.into_iter().cloned().collect() }
     }
@@ -168,7 +169,10 @@ fn outcomes<'r>(id: &'r str, cell: &'r Cell, runs: &'r [RunSummary]) -> impl Ite
 }
 
 fn judge_runs(id: &str, cell: &Cell, runs: &[RunSummary]) -> Option<Assessment> {
-    let (mut all, mut vacuous, mut untested, mut bad) = (0u64, 0u64, Vec::new(), Vec::new());
+    let mut all = 0u64;
+    let mut vacuous = 0u64;
+    let mut untested = Vec::new();
+    let mut bad = Vec::new();
     for (seed, outcome) in outcomes(id, cell, runs) {
         all += 1;
         match outcome {
@@ -204,7 +208,8 @@ fn judge_sometimes(id: &str, conditions: &[Expr], runs: &[RunSummary], size: Sam
     };
     let counts: Vec<usize> = (0..conditions.len()).map(seen_by).collect();
     let applies = |run: &&RunSummary| run.outcomes.iter().any(|(name, _)| name == id);
-    let (all, cells) = (runs.iter().filter(applies).count(), cells(runs.iter().filter(applies)));
+    let all = runs.iter().filter(applies).count();
+    let cells = cells(runs.iter().filter(applies));
     let complete = cells.iter().all(|cell| size.planned <= seeds_in(cell, runs));
     let parts = conditions.iter().zip(&counts).map(|(condition, count)| match count {
         0 if complete => {
@@ -295,7 +300,8 @@ fn judge_across(
                 None => UNKNOWN,
             })
         };
-        let (effects, filled) = (effects(comparison, &members).join("; "), with_rounded_durations(&filled));
+        let effects = effects(comparison, &members).join("; ");
+        let filled = with_rounded_durations(&filled);
         let mut detail = format!("{effects} ({filled}) in {} runs", members.len());
         if holds == Some(false) {
             compare.walk(&mut |part| {

@@ -141,7 +141,8 @@ impl Plain for Mix {
     fn read_plain(cx: &mut Cx<'_>, node: &Node) -> Option<Mix> {
         let Tree::Table(_) = &node.tree else { return cx.wrong_type(node, Self::KIND) };
         let mut reader = Reader::new(cx, node, "mix")?;
-        let (mut weights, problems) = (Vec::new(), cx.problems.len());
+        let mut weights = Vec::new();
+        let problems = cx.problems.len();
         for (name, operation) in Operation::ALL {
             if let Some(node) = reader.get(name)
                 && let Some(weight) = f64::read_one(cx, node)

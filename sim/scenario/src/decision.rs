@@ -227,7 +227,8 @@ mod tests {
 
     #[test]
     fn a_handle_shares_the_count_with_its_name() {
-        let (mut by_name, mut mixed) = (Decisions::new(3), Decisions::new(3));
+        let mut by_name = Decisions::new(3);
+        let mut mixed = Decisions::new(3);
         let handle = mixed.label("hot");
         for i in 0..20 {
             let drawn = if i % 2 == 0 { mixed.draw_at(handle) } else { mixed.draw("hot") };
@@ -238,7 +239,8 @@ mod tests {
 
     #[test]
     fn an_override_changes_one_draw_and_no_other() {
-        let (mut plain, mut changed) = (Decisions::new(9), Decisions::new(9));
+        let mut plain = Decisions::new(9);
+        let mut changed = Decisions::new(9);
         let (label, occurrence) = parse_draw_id("bug/wal#fsync#2").unwrap();
         changed.set_override(label, occurrence, 42);
         let pairs: Vec<(u64, u64)> =
@@ -250,7 +252,8 @@ mod tests {
 
     #[test]
     fn reseeding_changes_only_later_draws() {
-        let (mut plain, mut reseeded) = (Decisions::new(9), Decisions::new(9));
+        let mut plain = Decisions::new(9);
+        let mut reseeded = Decisions::new(9);
         reseeded.reseed_after(6, 1);
         for draw in 0..12 {
             let label = ["x", "y"][draw % 2];
@@ -268,7 +271,8 @@ mod tests {
         assert!((2300..2700).contains(&hits), "{hits}");
         assert!(!d.chance("never", 0.0));
         assert!(d.chance("always", 1.0));
-        let (low, high) = (Nanos::from_millis(-5), Nanos::from_millis(5));
+        let low = Nanos::from_millis(-5);
+        let high = Nanos::from_millis(5);
         for _ in 0..1000 {
             let drawn = d.duration("d", low, high);
             assert!(low <= drawn);

@@ -180,7 +180,8 @@ fn read_bound(cx: &mut Cx<'_>, reader: &mut Reader<'_>) -> Option<Bound> {
         ("at_least", _) => Share::read_one(cx, node).map(|share| Bound { low: share.0, high: 1.0 }),
         ("at_most", _) => Share::read_one(cx, node).map(|share| Bound { low: 0.0, high: share.0 }),
         (_, Tree::List(items)) if items.len() == 2 => {
-            let (low, high) = (Share::read_one(cx, &items[0]), Share::read_one(cx, &items[1]));
+            let low = Share::read_one(cx, &items[0]);
+            let high = Share::read_one(cx, &items[1]);
             let bound = Bound { low: low?.0, high: high?.0 };
             if bound.high < bound.low {
                 cx.problem(node.span.clone(), "empty range: the lower bound is greater than the upper bound");

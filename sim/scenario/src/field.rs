@@ -127,8 +127,10 @@ fn read_range<T: Scalar>(cx: &mut Cx<'_>, node: &Node, text: &str) -> Option<(T,
             None
         }
     };
-    let (low, high) = (end(low), end(high));
-    let (low, high) = (low?, high?);
+    let low = end(low);
+    let high = end(high);
+    let low = low?;
+    let high = high?;
     if !T::in_order(&low, &high) {
         cx.problem(
             node.span.clone(),
@@ -180,7 +182,8 @@ impl<T: Scalar> Scalar for Spread<T> {
         }
     }
     fn toml(&self) -> String {
-        let (low, high) = (self.low.toml(), self.high.toml());
+        let low = self.low.toml();
+        let high = self.high.toml();
         if low == high { low } else { format!("\"{}..{}\"", low.trim_matches('"'), high.trim_matches('"')) }
     }
 }

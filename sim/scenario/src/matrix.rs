@@ -161,7 +161,8 @@ impl Matrix {
 
     /// Adds a parameter that is a key of `[cluster]` or a flag.
     fn add_setting(&mut self, cx: &mut Cx<'_>, entry: &Entry, base: Base<'_>) -> Option<()> {
-        let (name, cluster) = (entry.key.as_str(), base.section);
+        let name = entry.key.as_str();
+        let cluster = base.section;
         if let Some(rival) = cluster.rival(cluster.names(), name) {
             let alias = if KEYS.old(rival) == KEYS.old(name) { String::new() } else { format!(", by `{rival}`") };
             cx.problem(
@@ -328,7 +329,8 @@ fn plain_value(item: &Node) -> Option<ParamValue> {
 
 /// Parses one value of a parameter that sets a `[cluster]` key, using the type of that key.
 fn read_setting_value(cx: &mut Cx<'_>, written: &Entry, base: Base<'_>) -> Option<(ParamValue, ClusterSpec)> {
-    let (entry, item) = (base.section.translate(cx, written)?, &written.value);
+    let entry = base.section.translate(cx, written)?;
+    let item = &written.value;
     let node = Node { span: item.span.clone(), tree: Tree::Table(vec![entry.clone()]) };
     let overlay = <Cluster as Field>::read(cx, &node)?;
     let mut spec = base.spec.clone();

@@ -28,7 +28,8 @@ pub fn with_overrides(text: &str, overrides: &[(String, String)]) -> String {
     if overrides.is_empty() {
         return text.to_owned();
     }
-    let (mut keys, mut values) = (Vec::new(), BTreeMap::<&str, Vec<String>>::new());
+    let mut keys = Vec::new();
+    let mut values = BTreeMap::<&str, Vec<String>>::new();
     for (key, written) in overrides {
         keys.extend((!values.contains_key(key.as_str())).then_some(key.as_str()));
         values.entry(key).or_default().extend(split_list(written).into_iter().map(|value| literal(key, value)));
@@ -39,7 +40,8 @@ pub fn with_overrides(text: &str, overrides: &[(String, String)]) -> String {
 
 /// Splits at the commas that are outside quotes, lists and tables.
 pub fn split_list(text: &str) -> Vec<&str> {
-    let (mut depth, mut quote) = (0, None);
+    let mut depth = 0;
+    let mut quote = None;
     let separates = |c: char| {
         match (quote, c) {
             (Some(open), _) if open == c => quote = None,
@@ -156,7 +158,8 @@ fn normalize(root: &mut Node, entry: &mut Entry) {
     } else if is_setting(&name) {
         let cluster = child(root, "cluster", &entry.key_span);
         let written = cluster.clone();
-        let (section, own) = (Section(&written), with_underscores(&name));
+        let section = Section(&written);
+        let own = with_underscores(&name);
         let is_same = |key: &str| with_underscores(key) == own || section.key_of(key) == section.key_of(&name);
         take(cluster, |key| is_same(key) && section.overlap(key, &name));
         entry.key = name;

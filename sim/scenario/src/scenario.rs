@@ -84,7 +84,8 @@ impl Scenario {
     /// file order.
     pub fn parse(source: &str, file_name: &str) -> Result<Scenario, Vec<Problem>> {
         let source = Source { file: file_name.to_owned(), text: source.to_owned() };
-        let (mut variants, mut problems) = (Vec::new(), Vec::new());
+        let mut variants = Vec::new();
+        let mut problems = Vec::new();
         for root in paths::variants(&source, tree::parse(&source)?)? {
             let mut cx = Cx { source: &source, problems: Vec::new(), names: Names::default(), points: Vec::new() };
             let scenario = read(&mut cx, &root);
@@ -476,7 +477,8 @@ fn ids(nodes: &[Node]) -> Vec<(String, Range<usize>)> {
 }
 
 fn check_ids(cx: &mut Cx<'_>, clients: &[Node], steps: &[Node], expects: &[Node]) {
-    let (clients, steps) = (ids(clients), ids(steps));
+    let clients = ids(clients);
+    let steps = ids(steps);
     check_unique(cx, "client id", &clients);
     check_unique(cx, "step id", &steps);
     check_unique(cx, "expect id", &ids(expects));

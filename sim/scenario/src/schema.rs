@@ -308,9 +308,11 @@ pub(crate) fn object(keys: &[KeyDoc]) -> Value {
     });
     let properties = Map::from_iter(properties);
     let mut object = json!({ "type": "object", "properties": properties, "additionalProperties": false });
-    let (mut needed, mut spellings) = (Vec::new(), Vec::new());
+    let mut needed = Vec::new();
+    let mut spellings = Vec::new();
     for key in keys {
-        let (old, current) = (key.key, KEYS.current(key.key));
+        let old = key.key;
+        let current = KEYS.current(key.key);
         if old == current {
             needed.extend(key.needed.then_some(old));
             continue;

@@ -231,12 +231,14 @@ impl Link {
     fn parse(text: &str, nodes: u64, bound: &[Bound]) -> Result<Link, String> {
         let is_name = |c: char| !"<>-/=↔→←".contains(c);
         let arrow = text.trim_matches(is_name);
-        let (both, leftwards) = (BOTH_WAYS.contains(&arrow), LEFTWARDS.contains(&arrow));
+        let both = BOTH_WAYS.contains(&arrow);
+        let leftwards = LEFTWARDS.contains(&arrow);
         let sides = text.split_once(arrow).filter(|_| both || leftwards || RIGHTWARDS.contains(&arrow));
         let (left, right) = sides
             .ok_or_else(|| format!("bad link \"{text}\": write \"a -> b\" for one way or \"a <-> b\" for both ways"))?;
         let (from, to) = if leftwards { (right, left) } else { (left, right) };
-        let (from, to) = (Selector::parse(from, nodes, bound)?, Selector::parse(to, nodes, bound)?);
+        let from = Selector::parse(from, nodes, bound)?;
+        let to = Selector::parse(to, nodes, bound)?;
         if from == to && from.is_single() {
             return Err(format!("the link \"{text}\" has the same member on both sides"));
         }

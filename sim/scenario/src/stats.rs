@@ -178,7 +178,8 @@ fn quantile_interval(sorted: &[f64], share: f64, risk: f64) -> (f64, f64) {
 
 /// Finds by bisection the point in 0..1 up to which `below` is true.
 fn bisect(below: impl Fn(f64) -> bool) -> f64 {
-    let (mut low, mut high) = (0.0, 1.0);
+    let mut low = 0.0;
+    let mut high = 1.0;
     for _ in 0..60 {
         let middle = (low + high) / 2.0;
         if below(middle) {
@@ -209,7 +210,8 @@ mod tests {
     #[test]
     fn looking_after_every_run_keeps_the_risk() {
         for p in [0.05, 0.2, 0.5, 0.95] {
-            let (mut by_hits, mut wrong) = (vec![1.0], 0.0);
+            let mut by_hits = vec![1.0];
+            let mut wrong = 0.0;
             for runs in 1..=200 {
                 let at = |hits: Option<usize>| hits.and_then(|hits| by_hits.get(hits)).copied().unwrap_or(0.0);
                 by_hits = (0..=runs).map(|hits| at(Some(hits)) * (1.0 - p) + at(hits.checked_sub(1)) * p).collect();
@@ -228,7 +230,8 @@ mod tests {
         for runs in [2, 3, 8, 20, 60] {
             for hits in 0..=runs {
                 let proportion = Proportion { hits, runs };
-                let (fixed, sequential) = (proportion.interval(), proportion.sequential_interval());
+                let fixed = proportion.interval();
+                let sequential = proportion.sequential_interval();
                 assert!(sequential.0 <= fixed.0 && fixed.1 <= sequential.1, "{hits}/{runs}: {sequential:?}");
             }
         }
@@ -240,7 +243,8 @@ mod tests {
         let items = |count: u32| (0..count).map(|i| Value::Number(f64::from(i * 37 % 101))).collect::<Vec<_>>();
         for function in [Function::Mean, Function::P50] {
             let interval = |count| aggregate_interval(function, &items(count), 1_000, RISK);
-            let (few, many) = (interval(30), interval(303));
+            let few = interval(30);
+            let many = interval(303);
             assert_eq!(interval(3), UNKNOWN);
             assert!(few.0 < many.0 && (35.0..50.0).contains(&many.0), "{few:?} {many:?}");
             assert!(many.1 < few.1 && (50.0..65.0).contains(&many.1), "{few:?} {many:?}");

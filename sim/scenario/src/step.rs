@@ -99,7 +99,8 @@ pub(crate) fn step_ids(steps: &[Node]) -> Vec<String> {
         };
         steps.iter().map(text).collect()
     };
-    let (given, verbs) = (texts("id"), texts("do"));
+    let given = texts("id");
+    let verbs = texts("do");
     let mut ids: Vec<String> = Vec::new();
     for (own, verb) in given.iter().zip(&verbs) {
         let id = own.clone().unwrap_or_else(|| {
@@ -149,8 +150,11 @@ fn read_repeat(cx: &mut Cx<'_>, node: &Node) -> Option<RepeatSpec> {
 }
 
 fn read_trigger(cx: &mut Cx<'_>, reader: &mut Reader<'_>) -> Option<TriggerSpec> {
-    let (at, after, when) = (reader.entry("at"), reader.entry("after"), reader.entry("when"));
-    let (delay, nth) = (reader.entry("delay"), reader.entry("nth"));
+    let at = reader.entry("at");
+    let after = reader.entry("after");
+    let when = reader.entry("when");
+    let delay = reader.entry("delay");
+    let nth = reader.entry("nth");
     let given: Vec<_> = [at, after, when].into_iter().flatten().collect();
     match given.as_slice() {
         [_] => {}

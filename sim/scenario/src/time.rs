@@ -67,7 +67,8 @@ impl Nanos {
             Some(rest) => (-1, rest),
             None => (1, text.trim()),
         };
-        let (mut total, mut larger) = (0i64, u64::MAX);
+        let mut total = 0i64;
+        let mut larger = u64::MAX;
         loop {
             let (number, unit, after) = split_quantity(rest);
             // Each unit must be smaller than the one before it, so that a mistyped range such as `1s 5s` is no sum.

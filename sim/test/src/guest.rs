@@ -56,14 +56,16 @@ fn take_turns(programs: &[Program]) -> io::Result<()> {
     RANDOM.set(begin.number);
     let instances: Vec<_> = programs.iter().flat_map(|it| (1..=it.count).map(move |number| (it, number))).collect();
     let mut processes: Vec<Option<Process>> = instances.iter().map(|_| None).collect();
-    let (mut input, mut connections) = (Vec::new(), 0);
+    let mut input = Vec::new();
+    let mut connections = 0;
     loop {
         let turn = Message::read(&mut socket)?;
         if turn.kind != Kind::Turn {
             input.push(turn);
             continue;
         }
-        let (now, process) = (Duration::from_nanos(turn.number), &mut processes[turn.instance as usize]);
+        let now = Duration::from_nanos(turn.number);
+        let process = &mut processes[turn.instance as usize];
         NOW.set(Some(now));
         for Message { kind, number: connection, data, .. } in input.drain(..) {
             match (kind, process.as_mut().and_then(|process| process.connections.get_mut(&connection))) {

@@ -275,7 +275,8 @@ impl Sim {
     }
 
     fn request(&self) -> Result<serde_json::Value, String> {
-        let (binary, test) = (std::env::current_exe().map_err(|error| error.to_string())?, test_name());
+        let binary = std::env::current_exe().map_err(|error| error.to_string())?;
+        let test = test_name();
         let command =
             [&binary.display().to_string(), "--exact", &test, "--include-ignored", "--nocapture"].map(str::to_owned);
         let programs = self.programs.iter().map(|it| json!({"name": it.name, "count": it.count, "command": command}));
@@ -297,7 +298,8 @@ impl Sim {
     }
 
     fn ask_simulator(&self) -> Result<Passed, String> {
-        let (request, sim) = (self.request()?, std::env::var_os("EVENKEEL_SIM").unwrap_or_else(|| "sim".into()));
+        let request = self.request()?;
+        let sim = std::env::var_os("EVENKEEL_SIM").unwrap_or_else(|| "sim".into());
         let ask = || {
             let mut command = Command::new(&sim);
             let mut child = command

@@ -22,7 +22,8 @@ fn a_member_behind_a_partition_lags_and_has_not_diverged() {
     assert!(n3["state"]["applied_index"].as_u64() < n1["state"]["applied_index"].as_u64(), "{at}");
     assert_eq!(at["faults"][0]["text"], "cut: n3 from and to all others (step cable)");
     assert_eq!(at["listing"]["revision"], n1["state"]["revision"]);
-    let (differences, log) = (at["differences"].as_array().unwrap(), at["log"].as_array().unwrap());
+    let differences = at["differences"].as_array().unwrap();
+    let log = at["log"].as_array().unwrap();
     assert!(!differences.is_empty() && differences.iter().all(|it| it["why"] == "lag"), "{at}");
     let is_selected = |it: &Value| it["member"] == "n3" && (3e9..=7e9).contains(&it["at_ns"].as_f64().unwrap());
     assert!(!log.is_empty() && log.iter().all(is_selected), "{at}");
@@ -60,8 +61,8 @@ fn inspecting_a_generated_seed_leaves_its_hash_unchanged() {
     let results = std::fs::read_to_string(folder.path().join("results.ndjson")).unwrap();
     let results = Vec::from_iter(results.lines().map(json).filter(|line| line["seed"].is_u64()));
     for result in &results {
-        let (seed, at) =
-            (result["seed"].to_string(), format!("--at={}ns", result["simulated_ns"].as_u64().unwrap() / 3));
+        let seed = result["seed"].to_string();
+        let at = format!("--at={}ns", result["simulated_ns"].as_u64().unwrap() / 3);
         assert_eq!(
             json(&run(&["inspect", &seed, &at, "--prefix=", "--log=trace", "--format=json"]))["hash"],
             result["hash"]

@@ -50,11 +50,13 @@ impl<S: Store> Queues<S> {
 
     /// Returns `None` if another call with the same lease may have deleted the key, so that this one must join again.
     async fn join_and_wait(&self, place: LeaderKey, value: Option<Bytes>) -> Result<Option<Acquired>> {
-        let ((report, joined), (keep, kept)) = (oneshot::channel(), oneshot::channel());
+        let (report, joined) = oneshot::channel();
+        let (keep, kept) = oneshot::channel();
         let has_waited = Arc::new(AtomicBool::new(false));
         // A separate task does the write, so that cleanup still runs if the caller's future is dropped.
         tokio::spawn({
-            let (queues, has_waited) = (self.clone(), has_waited.clone());
+            let queues = self.clone();
+            let has_waited = has_waited.clone();
             async move {
                 let joined = queues.join(place, value).await;
                 _ = report.send(joined.clone());
@@ -104,7 +106,8 @@ impl<S: Store> Queues<S> {
 
     /// Returns the revision of the write, or `None` if the key is gone.
     async fn rewrite(&self, place: &LeaderKey, value: Option<Bytes>) -> Result<Option<i64>> {
-        let (compare, success) = (vec![created_at(&place.key, place.rev)], only(put(place, value)));
+        let compare = vec![created_at(&place.key, place.rev)];
+        let success = only(put(place, value));
         let response = self.store.txn(pb::TxnRequest { compare, success, failure: Vec::new() }, Effect::Writes).await?;
         Ok(response.succeeded.then(|| revision(&response.header)))
     }
@@ -149,6 +152,8 @@ impl<S: Store> Queues<S> {
 }
 
 fn put(place: &LeaderKey, value: Option<Bytes>) -> Request {
-    let (key, ignore_value, value) = (place.key.clone(), value.is_none(), value.unwrap_or_default());
+    let key = place.key.clone();
+    let ignore_value = value.is_none();
+    let value = value.unwrap_or_default();
     Request::RequestPut(pb::PutRequest { key, value, ignore_value, lease: place.lease, ..Default::default() })
 }

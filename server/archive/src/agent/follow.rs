@@ -32,8 +32,11 @@ enum Step {
 impl Session<'_> {
     /// Runs until the agent is stopped, or the cluster has another history.
     pub(super) async fn follow(&self) -> Result<()> {
-        let (agent, interval) = (self.agent, self.agent.settings.interval);
-        let (mut written, mut heartbeat, mut is_stopping) = (self.progress().head.clone(), Duration::ZERO, false);
+        let agent = self.agent;
+        let interval = self.agent.settings.interval;
+        let mut written = self.progress().head.clone();
+        let mut heartbeat = Duration::ZERO;
+        let mut is_stopping = false;
         loop {
             let began = agent.clock.monotonic();
             let is_due = is_stopping || heartbeat <= began;
@@ -67,9 +70,12 @@ impl Session<'_> {
     }
 
     async fn store_changes(&self, even_if_idle: bool) -> Result<Step> {
-        let (agent, start, sent) = (self.agent, self.progress().head.end, self.agent.time());
+        let agent = self.agent;
+        let start = self.progress().head.end;
+        let sent = self.agent.time();
         let response = agent.members.read(&self.cursor()).await?;
-        let (received, exact_until) = (agent.time(), self.progress().exact_until);
+        let received = agent.time();
+        let exact_until = self.progress().exact_until;
         let segment = Segment { start: start.position(), received, changes: response.changes, exact_until };
         let mut end =
             segment.changes.last().map_or(Point::new(Some(segment.start), sent), |last| segment.point_of(last));
@@ -121,7 +127,8 @@ impl Session<'_> {
                         "a member of an earlier release cannot continue a large change".into(),
                     ));
                 };
-                let (next_key, count) = (part.next_key.clone(), count + versions.len() as u64);
+                let next_key = part.next_key.clone();
+                let count = count + versions.len() as u64;
                 let is_last = next_key.is_empty();
                 if is_last && count != part.version_count {
                     return Err(Error::Behind);
@@ -133,7 +140,8 @@ impl Session<'_> {
 
     /// Moves the cursor to the cluster's current state.
     async fn record_gap(&self) -> Result<Step> {
-        let (agent, start) = (self.agent, self.progress().head.end);
+        let agent = self.agent;
+        let start = self.progress().head.end;
         let response = agent.members.read(&Cursor { position: None, ..self.cursor() }).await?;
         let end = Point::new(response.current, agent.time());
         if end.index <= start.index {

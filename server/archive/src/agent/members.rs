@@ -43,7 +43,9 @@ impl Members {
     }
 
     async fn read_once(&self, cursor: &Cursor) -> Result<ReadResponse> {
-        let (doublings, mut errors, mut texts) = (self.doublings.load(Relaxed), Vec::new(), Vec::new());
+        let doublings = self.doublings.load(Relaxed);
+        let mut errors = Vec::new();
+        let mut texts = Vec::new();
         let call = Call::read(READ).with_timeout(READ_TIMEOUT * (1 << doublings));
         let mut rejected_certificates = 0;
         for failures in 0..self.channels.len() {

@@ -189,7 +189,8 @@ impl Agent {
     }
 
     fn failed(&self, activity: &str, error: &Error) {
-        let (mut status, now) = (self.lock_status(), self.clock.monotonic());
+        let mut status = self.lock_status();
+        let now = self.clock.monotonic();
         status.failures += 1;
         if status.next_log <= now {
             status.next_log = now + LOG_INTERVAL;
@@ -244,8 +245,10 @@ impl Session<'_> {
     }
 
     fn cursor(&self) -> Cursor {
-        let (head, max_bytes) = (&self.progress().head, self.agent.settings.segment_bytes);
-        let (incarnation, position) = (head.incarnation.clone(), Some(head.end.position()));
+        let head = &self.progress().head;
+        let max_bytes = self.agent.settings.segment_bytes;
+        let incarnation = head.incarnation.clone();
+        let position = Some(head.end.position());
         Cursor { incarnation, position, max_bytes, accepts_parts: true, ..Cursor::default() }
     }
 }

@@ -15,11 +15,14 @@ use crate::history;
 
 impl Session<'_> {
     pub(super) async fn apply_retention(&self) -> Result<()> {
-        let (agent, archive) = (self.agent, &self.agent.archive);
+        let agent = self.agent;
+        let archive = &self.agent.archive;
         let found = agent.recovered_heads().await?;
-        let (others, snapshots) = (self.expiring_timelines(found.heads), found.snapshots.sizes);
+        let others = self.expiring_timelines(found.heads);
+        let snapshots = found.snapshots.sizes;
         let own = Timeline::of_snapshots(self.timeline, &snapshots);
-        let (retention, snapshot_interval) = (self.progress().head.retention_millis, agent.settings.snapshot_interval);
+        let retention = self.progress().head.retention_millis;
+        let snapshot_interval = agent.settings.snapshot_interval;
         let period = Period { now: agent.time(), retention, snapshot_interval, mutants: archive.mutants };
         let Some(base) = period.base(&own) else { return Ok(()) };
         if !self.is_complete(&own, &base).await? {
@@ -54,7 +57,8 @@ impl Session<'_> {
 
     /// Returns the other timelines that may expire, and reports the rest.
     fn expiring_timelines(&self, heads: BTreeMap<TimelineId, Option<Head>>) -> BTreeMap<TimelineId, Option<Head>> {
-        let (settings, own) = (&self.agent.settings, self.progress().head.record());
+        let settings = &self.agent.settings;
+        let own = self.progress().head.record();
         let others = heads.into_iter().filter(|(id, _)| *id != self.timeline);
         let (expiring, kept): (BTreeMap<_, _>, BTreeMap<_, _>) = others.partition(|(id, head)| {
             let may_expire = |head: &Head| settings.expires_other_clusters || history::replaces(&own, &head.record());

@@ -32,7 +32,9 @@ const CHUNK_TIMEOUT: Duration = Duration::from_secs(300);
 
 impl Session<'_> {
     pub(super) async fn keep_snapshots(&self) {
-        let (agent, settings, mut failures) = (self.agent, &self.agent.settings, 0);
+        let agent = self.agent;
+        let settings = &self.agent.settings;
+        let mut failures = 0;
         let longest = settings.snapshot_interval.min(SURVEY_INTERVALS * settings.interval);
         let mut follows_gap = false;
         loop {
@@ -55,7 +57,8 @@ impl Session<'_> {
     }
 
     async fn maintain(&self, failures: usize) -> Result<()> {
-        let (agent, newest) = (self.agent, self.survey().await?);
+        let agent = self.agent;
+        let newest = self.survey().await?;
         // This comes first, because the storage may be full.
         if let Err(error) = self.apply_retention().await {
             agent.failed("delete expired objects", &error);
@@ -74,12 +77,15 @@ impl Session<'_> {
 
     /// Returns the newest snapshot, if the stored changes lead from it to the cursor and are not too many.
     async fn survey(&self) -> Result<Option<Point>> {
-        let (agent, head, gaps) = (self.agent, self.progress().head.clone(), self.agent.status().gaps);
+        let agent = self.agent;
+        let head = self.progress().head.clone();
+        let gaps = self.agent.status().gaps;
         if self.progress().needs_snapshot {
             return Ok(None);
         }
         let mut timeline = Timeline::of_snapshots(self.timeline, &agent.archive.snapshots().await?.sizes);
-        let (mut newest, mut end) = (timeline.all(Kind::Manifest).next_back(), None);
+        let mut newest = timeline.all(Kind::Manifest).next_back();
+        let mut end = None;
         if let Some(manifest) = newest {
             timeline.objects.retain(|object, _| manifest.end <= object.end);
             timeline.objects.extend(agent.archive.changes(self.timeline, manifest.end.index..u64::MAX).await?.sizes);
@@ -114,14 +120,16 @@ impl Session<'_> {
     }
 
     async fn store_snapshot(&self, failures: usize) -> Result<()> {
-        let (agent, archive) = (self.agent, &self.agent.archive);
+        let agent = self.agent;
+        let archive = &self.agent.archive;
         let mut chunks = agent.members.snapshot(&self.cursor(), failures).await?;
         let first = self.next_chunk(&mut chunks).await?.ok_or(Error::Unavailable("the snapshot is empty".into()))?;
         let end = Point::new(first.position, agent.time());
         tracing::info!(revision = end.revision, "storing a snapshot");
         let object = Object { timeline: self.timeline, end, after: agent.settings.id.into(), kind: Kind::Manifest };
         let mut manifest = Manifest { is_encrypted: archive.is_encrypted(), ..Manifest::default() };
-        let (file, mut sha) = (manifest.file(&object), Sha256::new());
+        let file = manifest.file(&object);
+        let mut sha = Sha256::new();
         let mut encryptor = manifest.is_encrypted.then(|| archive.cipher.encryptor());
         let plain = stream::try_unfold((Some(first), chunks), |(chunk, mut chunks)| async move {
             let Some(chunk) = chunk else { return Ok(None) };

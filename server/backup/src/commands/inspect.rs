@@ -70,7 +70,8 @@ impl List {
         let timelines = self.source.open().await?.timelines;
         print(&ranges(&timelines));
         for timeline in &timelines {
-            let (snapshots, bytes) = (timeline.all(Kind::Manifest).count(), timeline.objects.values().sum::<u64>());
+            let snapshots = timeline.all(Kind::Manifest).count();
+            let bytes = timeline.objects.values().sum::<u64>();
             print(&format!("Timeline {} takes {:.1} MB. Snapshots: {snapshots}.", timeline.id, bytes as f64 / 1e6));
             timeline.gaps().for_each(|gap| _ = print(&describe_gap(gap)));
             warn_of_problems(timeline);
@@ -86,8 +87,11 @@ impl Log {
             return Err(Error::Refused("--since is later than --until".into()));
         }
         let opened = self.source.open().await?;
-        let (prefix, mut is_intact, mut is_empty) = (self.prefix.unwrap_or_default().into_encoded_bytes(), true, true);
-        let (mut has_inexact, mut has_gap) = (false, false);
+        let prefix = self.prefix.unwrap_or_default().into_encoded_bytes();
+        let mut is_intact = true;
+        let mut is_empty = true;
+        let mut has_inexact = false;
+        let mut has_gap = false;
         for timeline in &opened.timelines {
             let mut heading =
                 Some(format!("{:29}  {:>10}  CHANGE  KEY (timeline {})", "TIME", "REVISION", timeline.id));

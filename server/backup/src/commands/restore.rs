@@ -54,7 +54,8 @@ impl Restore {
         opened.machine.busy("syncing the file");
         output.finish().map_err(unwritten)?;
         opened.machine.end_progress();
-        let (keys, leases) = (restored.state.store.key_count(), restored.state.store.lease_count());
+        let keys = restored.state.store.key_count();
+        let leases = restored.state.store.lease_count();
         print(&format!(
             "Wrote {}: {}, timeline {}. Keys: {keys}. Leases: {leases}.",
             self.out.display(),
@@ -67,7 +68,8 @@ impl Restore {
 
 impl Verify {
     pub async fn run(self) -> Result<()> {
-        let (opened, mut failures) = (self.source.open().await?, 0);
+        let opened = self.source.open().await?;
+        let mut failures = 0;
         let skipped = if self.newest { opened.timelines.len() - 1 } else { 0 };
         for (place, timeline) in opened.timelines.iter().enumerate().skip(skipped) {
             let mut compared = 0;

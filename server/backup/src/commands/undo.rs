@@ -128,8 +128,8 @@ impl Undo {
                 return Err(Error::Refused(format!("{problem}; check --endpoints, or add --other-cluster")));
             }
         }
-        let ((steps, cluster), archived) =
-            (undo.plan(prefix).await?, earlier.incarnation.as_ref().map_or(0, |it| it.cluster_id()));
+        let (steps, cluster) = undo.plan(prefix).await?;
+        let archived = earlier.incarnation.as_ref().map_or(0, |it| it.cluster_id());
         if cluster != archived && !self.other_cluster {
             let advice = "check --endpoints, or add --other-cluster";
             return Err(Error::Refused(format!(
@@ -138,7 +138,8 @@ impl Undo {
         }
         let is_asking = !self.dry_run && !self.yes && std::io::stdout().is_terminal();
         preview(&steps, if is_asking { PREVIEW_KEYS_MAX } else { usize::MAX });
-        let (count, prefix) = (steps.iter().filter(|step| step.action != Action::Skip).count(), printable(prefix));
+        let count = steps.iter().filter(|step| step.action != Action::Skip).count();
+        let prefix = printable(prefix);
         if count == 0 {
             print(&format!(
                 "There is nothing to undo under {prefix} since {}. That point includes the write of its own revision. \

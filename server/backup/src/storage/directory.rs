@@ -51,7 +51,8 @@ impl Directory {
     }
 
     async fn check_root(&self) -> Result<()> {
-        let (root, device) = (self.root.clone(), self.device.clone());
+        let root = self.root.clone();
+        let device = self.device.clone();
         self.with("", move |_| Ok(check_root(&root, &device))).await?
     }
 
@@ -104,7 +105,8 @@ fn begin_file(directory: &Path) -> io::Result<NamedTempFile> {
             if_found(fs::remove_file(entry.path()))?;
         }
     }
-    let (file, owner) = (NamedTempFile::with_prefix_in(INCOMPLETE.1, directory)?, directory.metadata()?.uid());
+    let file = NamedTempFile::with_prefix_in(INCOMPLETE.1, directory)?;
+    let owner = directory.metadata()?.uid();
     if owner != 0 && file.as_file().metadata()?.uid() == 0 {
         let text = format!("user {owner} owns the archive and could not read root's files; run the agent as that user");
         return Err(io::Error::new(ErrorKind::PermissionDenied, text));
@@ -116,7 +118,8 @@ fn begin_file(directory: &Path) -> io::Result<NamedTempFile> {
 impl Storage for Directory {
     async fn put(&self, name: &str, mut parts: BoxStream<'_, Result<Bytes>>) -> Result<()> {
         self.check_root().await?;
-        let (mut file, mut written) = (self.with(INCOMPLETE.0, begin_file).await?, 0);
+        let mut file = self.with(INCOMPLETE.0, begin_file).await?;
+        let mut written = 0;
         while let Some(part) = parts.next().await.transpose()? {
             let syncs = written / SYNC_BYTES != (written + part.len()) / SYNC_BYTES;
             written += part.len();
@@ -162,7 +165,8 @@ impl Storage for Directory {
             };
             // A scan may miss a new file and show a still newer one, which would look like a loss. The second scan has
             // everything that was written before the last file of the first.
-            let (last, mut found) = (names()?.into_iter().max().unwrap_or_default(), Vec::new());
+            let last = names()?.into_iter().max().unwrap_or_default();
+            let mut found = Vec::new();
             for name in names()?.into_iter().filter(|name| *name <= last) {
                 let metadata = if_found(path.join(&name).metadata())?.filter(|it| it.is_file());
                 found.extend(metadata.map(|it| (name, it.len())));

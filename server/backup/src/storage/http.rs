@@ -134,7 +134,8 @@ fn counted(body: HttpRequestBody, sent: Arc<AtomicUsize>) -> impl Stream<Item = 
 impl Service {
     /// Sends a request, and waits for the head of its response.
     async fn send(&self, request: HttpRequest) -> Result<reqwest::Response, HttpError> {
-        let ((head, body), sent) = (request.into_parts(), Arc::new(AtomicUsize::new(0)));
+        let (head, body) = request.into_parts();
+        let sent = Arc::new(AtomicUsize::new(0));
         let mut request =
             self.client.request(head.method, head.uri.to_string()).headers(head.headers).build().map_err(failed)?;
         // The library's `is_empty` is wrong for the payload of an upload.
@@ -144,8 +145,10 @@ impl Service {
             request.headers_mut().insert(CONTENT_LENGTH, body.content_length().into());
             reqwest::Body::wrap_stream(counted(body, sent.clone()))
         });
-        let (mut response, step) = (pin!(self.client.execute(request)), self.stall_max / 10);
-        let (mut before, mut silence) = (0, Duration::ZERO);
+        let mut response = pin!(self.client.execute(request));
+        let step = self.stall_max / 10;
+        let mut before = 0;
+        let mut silence = Duration::ZERO;
         loop {
             if let Ok(response) = timeout(step, &mut response).await {
                 return response.map_err(failed);
@@ -172,7 +175,8 @@ impl HttpService for Service {
             let frame = timeout(stall_max, body.frame()).await.map_err(|_| stalled(stall_max))?;
             Ok(frame.transpose().map_err(failed)?.map(|frame| (frame, body)))
         });
-        let (status, body) = (head.status, HttpResponseBody::new(StreamBody::new(frames)));
+        let status = head.status;
+        let body = HttpResponseBody::new(StreamBody::new(frames));
         if !REFUSALS.contains(&status) || status == StatusCode::NOT_FOUND && may_be_missing {
             return Ok(HttpResponse::from_parts(head, body));
         }

@@ -38,7 +38,8 @@ pub(super) fn is_archive(path: &Path) -> bool {
 }
 
 pub(super) fn check_new_archive(given: &Path) -> Result<()> {
-    let (path, given) = (resolved(given), absolute(given).unwrap_or_default());
+    let path = resolved(given);
+    let given = absolute(given).unwrap_or_default();
     if let Some(data) = path.ancestors().find(|it| it.join(MEMBER).join(SNAP_DIR).exists()) {
         return Err(Error::Refused(format!(
             "{} is a member's data directory, and the archive would be lost with it; set --to to another disk",

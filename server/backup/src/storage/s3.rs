@@ -200,7 +200,8 @@ impl Bucket {
 
 /// Hands the pieces to `upload` as fast as the link takes them.
 async fn feed(upload: &mut WriteMultipart, mut pieces: BoxStream<'_, Result<Bytes>>) -> Result<()> {
-    let (mut bytes, mut in_flight_max) = (0, 1);
+    let mut bytes = 0;
+    let mut in_flight_max = 1;
     while let Some(mut piece) = pieces.try_next().await? {
         while !piece.is_empty() {
             let some = piece.split_to(piece.len().min(PART_BYTES - bytes % PART_BYTES));
@@ -220,7 +221,9 @@ async fn feed(upload: &mut WriteMultipart, mut pieces: BoxStream<'_, Result<Byte
 #[tonic::async_trait]
 impl Storage for Bucket {
     async fn put(&self, name: &str, mut parts: BoxStream<'_, Result<Bytes>>) -> Result<()> {
-        let (path, mut first, mut bytes) = (Path::from(name), Vec::new(), 0);
+        let path = Path::from(name);
+        let mut first = Vec::new();
+        let mut bytes = 0;
         while bytes < PART_BYTES {
             let Some(part) = parts.try_next().await? else {
                 let payload = PutPayload::from_iter(first);
@@ -243,7 +246,8 @@ impl Storage for Bucket {
     }
 
     async fn get(&self, name: &str, range: Range<u64>) -> Result<Option<Bytes>> {
-        let (path, start) = (Path::from(name), range.start);
+        let path = Path::from(name);
+        let start = range.start;
         match self.usual.get_range(&path, range).await {
             Ok(bytes) => Ok(Some(bytes)),
             Err(object_store::Error::NotFound { .. }) => Ok(None),
@@ -254,7 +258,9 @@ impl Storage for Bucket {
     }
 
     async fn list(&self, directory: &str, range: Range<&str>) -> Result<Vec<(String, u64)>> {
-        let (path, prefix, mut found) = (Path::from(directory), format!("{directory}/"), Vec::new());
+        let path = Path::from(directory);
+        let prefix = format!("{directory}/");
+        let mut found = Vec::new();
         let mut objects = match range.start {
             "" => self.usual.list(Some(&path)),
             start => self.usual.list_with_offset(Some(&path), &Path::from(prefix.clone() + start)),

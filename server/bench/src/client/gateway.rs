@@ -22,10 +22,12 @@ impl HttpConnection {
 
     /// Sends a request and returns the body of the response, which must have the status 200.
     pub async fn send(&mut self, method: &str, path: &str, body: &str) -> Result<String, Error> {
-        let (host, length) = (&self.address, body.len());
+        let host = &self.address;
+        let length = body.len();
         let request = format!("{method} {path} HTTP/1.1\r\nHost: {host}\r\nContent-Length: {length}\r\n\r\n{body}");
         self.socket.write_all(request.as_bytes()).await?;
-        let (status, mut length) = (self.line().await?, None);
+        let status = self.line().await?;
+        let mut length = None;
         while let Some((name, value)) = self.line().await?.split_once(':') {
             if name.eq_ignore_ascii_case("content-length") {
                 length = Some(value.trim().parse()?);

@@ -172,13 +172,15 @@ pub struct Client {
 
 impl Client {
     pub fn new(connection: Connection, number: usize, clients: usize, keys: u64) -> Client {
-        let (number, clients) = (number as u64, clients as u64);
+        let number = number as u64;
+        let clients = clients as u64;
         let revisions = vec![0; (KIND_KEYS.min(keys) / clients).max(1) as usize];
         Client { connection, number, clients, keys, random: Random::new(number), revisions }
     }
 
     pub async fn send(&mut self, operation: Operation) -> Result<(), Error> {
-        let (number, kind) = (self.random.below(self.keys), KIND_KEYS.min(self.keys));
+        let number = self.random.below(self.keys);
+        let kind = KIND_KEYS.min(self.keys);
         match operation {
             Operation::Put => self.connection.call(PUT, put(number)).await,
             Operation::Get => read(&self.connection, get(number), 1, 1).await,
@@ -206,8 +208,8 @@ impl Client {
     /// Updates an object as Kubernetes does: puts it if its mod revision is unchanged, and otherwise reads it.
     async fn update(&mut self) -> Result<(), Error> {
         let index = self.random.below(self.revisions.len() as u64);
-        let (number, revision) =
-            ((index * self.clients + self.number) % self.keys, &mut self.revisions[index as usize]);
+        let number = (index * self.clients + self.number) % self.keys;
+        let revision = &mut self.revisions[index as usize];
         let compare = pb::Compare {
             key: key(number),
             target: pb::compare::CompareTarget::Mod.into(),

@@ -16,7 +16,8 @@ pub fn describe(options: &Options) -> Result<String, Error> {
     if let Some(etcd) = options.etcd() {
         versions += &format!(" and etcd {}", version(etcd, "etcd Version")?);
     }
-    let (cpus, memory) = (std::fs::read_to_string("/proc/cpuinfo")?, std::fs::read_to_string("/proc/meminfo")?);
+    let cpus = std::fs::read_to_string("/proc/cpuinfo")?;
+    let memory = std::fs::read_to_string("/proc/meminfo")?;
     let kibibytes: f64 = field(&memory, "MemTotal").unwrap_or_default().trim_end_matches(" kB").parse()?;
     Ok(format!(
         "Measured on {} with {versions}, on {} cores ({}) with {:.0} GiB of memory, {} and {}.",

@@ -41,7 +41,8 @@ struct Member {
 impl Member {
     /// Starts member `index` of a cluster with `size` members.
     fn start(program: &Path, index: usize, size: usize, flags: &[String], options: &Options) -> Result<Member, Error> {
-        let (directory, name) = (options.cluster_directory(), format!("n{index}"));
+        let directory = options.cluster_directory();
+        let name = format!("n{index}");
         let url = |port| url(options, port);
         let cgroup = options.large_store.as_ref().and_then(|_| {
             let warn =
@@ -142,7 +143,8 @@ impl Cluster {
 
     /// Starts the backup agent `program` for a cluster with TLS, with an encrypted archive. Returns it as a cluster of one.
     pub fn start_backup_agent(&self, program: &Path, options: &Options) -> Result<Cluster, Error> {
-        let (directory, mut command) = (options.cluster_directory(), Command::new(program));
+        let directory = options.cluster_directory();
+        let mut command = Command::new(program);
         let key = Command::new(program).args(["keygen", "--out"]).arg(directory.join("backup.key")).output()?.stdout;
         command.args(["run", "--endpoints", self.address(0), "--encrypt-to", str::from_utf8(&key)?.trim()]);
         for (flag, file) in
@@ -161,7 +163,8 @@ impl Cluster {
     pub async fn start_proxy(&self, program: &Path, options: &Options) -> Result<Cluster, Error> {
         let address = address(options, 2 * self.size());
         ensure_free(&address)?;
-        let (directory, mut command) = (options.cluster_directory(), Command::new(program));
+        let directory = options.cluster_directory();
+        let mut command = Command::new(program);
         command.args(["grpc-proxy", "start", "--endpoints", self.address(0), "--listen-addr", &address]);
         command.arg("--data-dir").arg(directory.join("proxy"));
         if options.memory_pressure.is_some() {
@@ -268,7 +271,8 @@ impl Cluster {
     }
 
     pub fn connect(&self, member: usize) -> impl Future<Output = Result<Connection, Error>> + use<> {
-        let (mut options, mut scheme) = (ConnectOptions::new(), "http");
+        let mut options = ConnectOptions::new();
+        let mut scheme = "http";
         if let Some(tls) = &self.tls {
             (options, scheme) = (options.with_tls(tls.clone()), "https");
         }

@@ -19,12 +19,14 @@ pub fn create_keys(directory: &Path, options: &Options) -> Result<(Vec<String>, 
         let path = directory.join(name);
         std::fs::write(&path, pem).map(|()| path.display().to_string())
     };
-    let (mut flags, mut tls) = (Vec::new(), None);
+    let mut flags = Vec::new();
+    let mut tls = None;
     if options.tls {
         let mut ca = CertificateParams::default();
         ca.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         ca.distinguished_name.push(DnType::CommonName, "benchmark CA");
-        let (ca, key) = (CertifiedIssuer::self_signed(ca, KeyPair::generate()?)?, KeyPair::generate()?);
+        let ca = CertifiedIssuer::self_signed(ca, KeyPair::generate()?)?;
+        let key = KeyPair::generate()?;
         let pem = CertificateParams::new(["127.0.0.1".to_owned()])?.signed_by(&key, &ca)?.pem();
         for (name, text) in [("cert", pem.clone()), ("key", key.serialize_pem()), ("trusted-ca", ca.pem())] {
             let path = write(&format!("{name}.pem"), text)?;

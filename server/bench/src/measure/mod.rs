@@ -52,7 +52,8 @@ pub struct CpuCounters {
 
 impl CpuCounters {
     pub fn read(cluster: &Cluster) -> Result<CpuCounters, Error> {
-        let (servers_micros, own_ticks) = (cluster.cpu_micros()?, process_ticks("self")?);
+        let servers_micros = cluster.cpu_micros()?;
+        let own_ticks = process_ticks("self")?;
         let (busy_ticks, all_ticks) = machine_ticks()?;
         Ok(CpuCounters { servers_micros, own_ticks, busy_ticks, all_ticks, at: Instant::now() })
     }
@@ -60,7 +61,8 @@ impl CpuCounters {
     /// Computes the sample for `count` operations since `before`. Latencies are in microseconds.
     pub fn since(&self, before: &CpuCounters, count: usize, mut latencies: Vec<u32>) -> Result<Sample, Error> {
         let cpu = self.servers_micros - before.servers_micros;
-        let (busy, all) = (self.busy_ticks - before.busy_ticks, self.all_ticks - before.all_ticks);
+        let busy = self.busy_ticks - before.busy_ticks;
+        let all = self.all_ticks - before.all_ticks;
         let known = cpu / TICK_MICROS + (self.own_ticks - before.own_ticks) as f64;
         Ok(Sample {
             operations_per_second: count as f64 / self.at.duration_since(before.at).as_secs_f64(),
@@ -84,7 +86,8 @@ fn machine_ticks() -> Result<(u64, u64), Error> {
     let stat = std::fs::read_to_string("/proc/stat")?;
     let fields = stat.lines().next().unwrap_or_default().split_whitespace().skip(1).take(8);
     let fields = fields.map(str::parse).collect::<Result<Vec<u64>, _>>()?;
-    let (all, idle) = (fields.iter().sum::<u64>(), fields[3] + fields[4]);
+    let all = fields.iter().sum::<u64>();
+    let idle = fields[3] + fields[4];
     Ok((all - idle, all))
 }
 
@@ -118,10 +121,12 @@ pub async fn fill(cluster: &Cluster, keys: u64) -> Result<(), Error> {
 
 /// Sends `puts` puts from `clients` concurrent clients, cycling through the keys.
 pub async fn put_round_robin(cluster: &Cluster, puts: u64, keys: u64, clients: usize) -> Result<(), Error> {
-    let (connections, mut tasks) = (connect(cluster, clients).await?, JoinSet::new());
+    let connections = connect(cluster, clients).await?;
+    let mut tasks = JoinSet::new();
     let next = Arc::new(AtomicU64::new(0));
     for connection in connections.iter().cycle().take(clients) {
-        let (connection, next) = (connection.clone(), next.clone());
+        let connection = connection.clone();
+        let next = next.clone();
         tasks.spawn(async move {
             while let Some(number) = Some(next.fetch_add(1, Ordering::Relaxed)).filter(|number| *number < puts) {
                 connection.call::<()>(PUT, put(number % keys)).await?;
@@ -170,10 +175,13 @@ pub async fn max_put_latency(
     work: impl Future<Output = Result<(), Error>>,
 ) -> Result<Duration, Error> {
     const CLIENTS: usize = 64;
-    let (connections, mut tasks) = (connect(cluster, CLIENTS).await?, JoinSet::new());
-    let (begin, is_done) = (Instant::now() + Duration::from_secs(1), Arc::new(AtomicBool::new(false)));
+    let connections = connect(cluster, CLIENTS).await?;
+    let mut tasks = JoinSet::new();
+    let begin = Instant::now() + Duration::from_secs(1);
+    let is_done = Arc::new(AtomicBool::new(false));
     for (number, connection) in connections.iter().cycle().take(CLIENTS).enumerate() {
-        let (mut client, is_done) = (Client::new(connection.clone(), number, CLIENTS, keys), is_done.clone());
+        let mut client = Client::new(connection.clone(), number, CLIENTS, keys);
+        let is_done = is_done.clone();
         tasks.spawn(async move {
             let mut max_latency = Duration::ZERO;
             while !is_done.load(Ordering::Relaxed) {
@@ -200,7 +208,8 @@ pub async fn measure(
     duration: Duration,
 ) -> Result<Sample, Error> {
     let connections = connect(cluster, clients).await?;
-    let (period, mut tasks) = (period(duration), JoinSet::new());
+    let period = period(duration);
+    let mut tasks = JoinSet::new();
     for index in 0..clients {
         let mut client = Client::new(connections[index % connections.len()].clone(), index, clients, keys);
         tasks.spawn(closed_loop(period.end, async move || client.send(operation).await));
@@ -216,7 +225,8 @@ pub async fn measure_gateway(
     keys: u64,
     duration: Duration,
 ) -> Result<Sample, Error> {
-    let (period, mut tasks) = (period(duration), JoinSet::new());
+    let period = period(duration);
+    let mut tasks = JoinSet::new();
     for mut number in 0..clients as u64 {
         let mut connection = HttpConnection::open(cluster.address(0)).await?;
         tasks.spawn(closed_loop(period.end, async move || {

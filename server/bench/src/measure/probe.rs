@@ -24,7 +24,8 @@ pub async fn measure(cluster: &Cluster, duration: Duration) -> Result<[Vec<Durat
 }
 
 async fn run_until(cluster: &Cluster, end: Instant) -> Result<[Vec<Duration>; 3], Error> {
-    let (mut reader, mut writer) = (KvClient::new(cluster.channel().await?), KvClient::new(cluster.channel().await?));
+    let mut reader = KvClient::new(cluster.channel().await?);
+    let mut writer = KvClient::new(cluster.channel().await?);
     let request =
         futures_util::stream::iter([create_request(pb::WatchCreateRequest { key: key(0), ..Default::default() })]);
     let mut watch = WatchClient::new(cluster.channel().await?).watch(request).await?.into_inner();

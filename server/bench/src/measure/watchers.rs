@@ -76,7 +76,8 @@ pub async fn measure(
         responses: AtomicUsize::new(0),
         latencies: Mutex::default(),
     });
-    let (per_stream, mut receivers) = (watchers / streams, JoinSet::new());
+    let per_stream = watchers / streams;
+    let mut receivers = JoinSet::new();
     for connection in cluster.connect_all(CONNECTIONS_MAX).await?.iter().cycle().take(streams) {
         receivers.spawn(receive(connection.watch(&request, per_stream).await?, per_stream, progress.clone()));
     }
@@ -89,7 +90,8 @@ pub async fn measure(
         take();
         let before = CpuCounters::read(cluster)?;
         let events = watchers * write(&writer, &progress, duration).await?;
-        let (after, (responses, latencies)) = (CpuCounters::read(cluster)?, take());
+        let after = CpuCounters::read(cluster)?;
+        let (responses, latencies) = take();
         Ok(Sample {
             events_per_response: Some(events as f64 / responses as f64),
             ..after.since(&before, events, latencies)?
@@ -107,7 +109,8 @@ async fn write(connection: &Connection, progress: &Progress, duration: Duration)
     let acquire = async |puts| {
         timeout(TIMEOUT, progress.permits.acquire_many(puts)).await.map_err(|_| "timed out waiting for watch events")
     };
-    let (start, mut puts) = (Instant::now(), 0);
+    let start = Instant::now();
+    let mut puts = 0;
     while start.elapsed() < duration {
         acquire(1).await??.forget();
         connection

@@ -43,14 +43,16 @@ pub async fn run(options: &Options, versions: u64) -> Result<(), Error> {
             let start = Instant::now();
             let (restored, peak) = restore(target, &file, &options.cluster_directory().join("n0"), options).await?;
             let cluster = Cluster::start(target.program, 1, options).await?;
-            let (name, serving) = (target.name, start.elapsed());
+            let name = target.name;
+            let serving = start.elapsed();
             expect_hash(&cluster, name, expected).await?;
             println!("  {name} restored the file in {restored:.1?} with {peak} MiB, and served after {serving:.1?}");
             if target.is_etcd {
                 drop(cluster);
                 let start = Instant::now();
                 let cluster = Cluster::start(&options.evenkeel, 1, options).await?;
-                let (serving, peak) = (start.elapsed(), cluster.mebibytes("VmHWM")?);
+                let serving = start.elapsed();
+                let peak = cluster.mebibytes("VmHWM")?;
                 expect_hash(&cluster, "Evenkeel", expected).await?;
                 println!("  Evenkeel imported that etcd's directory with {peak} MiB, and served after {serving:.1?}");
             }
@@ -83,7 +85,8 @@ pub async fn restore(
 }
 
 async fn hash(cluster: &Cluster, revision: i64) -> Result<(i64, u32), Error> {
-    let (connection, request) = (cluster.connect(0).await?, pb::HashKvRequest { revision });
+    let connection = cluster.connect(0).await?;
+    let request = pb::HashKvRequest { revision };
     let response: pb::HashKvResponse = connection.call("/etcdserverpb.Maintenance/HashKV", request).await?;
     Ok((response.hash_revision, response.hash))
 }
@@ -98,8 +101,11 @@ async fn expect_hash(cluster: &Cluster, name: &str, expected: (i64, u32)) -> Res
 async fn measure_save(cluster: &Cluster, file: &Path, with_writes: bool, options: &Options) -> Result<String, Error> {
     let _ = std::fs::remove_file(file);
     tokio::time::sleep(SETTLE_TIME).await;
-    let (connection, initial) = (cluster.connect(0).await?, cluster.mebibytes("RssAnon")?);
-    let (mut peak, mut puts, mut max_latency) = (initial, 0, Duration::ZERO);
+    let connection = cluster.connect(0).await?;
+    let initial = cluster.mebibytes("RssAnon")?;
+    let mut peak = initial;
+    let mut puts = 0;
+    let mut max_latency = Duration::ZERO;
     let monitor = async {
         loop {
             let sent = Instant::now();
@@ -117,7 +123,8 @@ async fn measure_save(cluster: &Cluster, file: &Path, with_writes: bool, options
         saved = save(cluster, file, options) => saved?,
         failed = monitor => return failed,
     };
-    let (size, added) = (file.metadata()?.len() >> 20, peak - initial);
+    let size = file.metadata()?.len() >> 20;
+    let added = peak - initial;
     let writes = format!("; {puts} concurrent puts had a highest latency of {max_latency:.0?}");
     let writes = if with_writes { writes.as_str() } else { "" };
     Ok(format!("{size} MiB in {duration:.1?}, and its memory grew from {initial} MiB by {added} MiB{writes}"))
@@ -125,10 +132,12 @@ async fn measure_save(cluster: &Cluster, file: &Path, with_writes: bool, options
 
 /// Runs a command to its end, and returns its duration and peak memory in MiB.
 async fn time(mut command: Command) -> Result<(Duration, u64), Error> {
-    let (start, program) = (Instant::now(), command.get_program().display().to_string());
+    let start = Instant::now();
+    let program = command.get_program().display().to_string();
     let child = command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped()).spawn();
     let child = child.map_err(|error| format!("cannot run {program}: {error}"))?;
-    let (id, mut peak) = (child.id(), 0);
+    let id = child.id();
+    let mut peak = 0;
     let mut ended = tokio::task::spawn_blocking(move || child.wait_with_output());
     let output = loop {
         peak = peak.max(kibibytes(id, "RssAnon").unwrap_or(0));

@@ -35,7 +35,8 @@ pub async fn run(options: &Options, sizes: &[f64]) -> Result<(), Error> {
     options.remove_cluster_directory()?;
     // Two members have a copy of the store, and keys, checkpoints and the load add to it.
     let largest = sizes.iter().copied().fold(0.0, f64::max);
-    let (needed, free) = (bytes(2.2 * largest + 1.0) + FREE_BYTES_MIN, free_bytes(&options.data)?);
+    let needed = bytes(2.2 * largest + 1.0) + FREE_BYTES_MIN;
+    let free = free_bytes(&options.data)?;
     if free < needed {
         let [needed, free] = [needed, free].map(|bytes| bytes / 1_000_000_000);
         return Err(
@@ -115,7 +116,9 @@ impl Store {
         work: impl Future<Output = Result<(), Error>>,
     ) -> Result<(), Error> {
         self.cluster.reset_peak_memory()?;
-        let (start, cpu_before, latencies) = (Instant::now(), self.cluster.cpu_micros()?, RefCell::default());
+        let start = Instant::now();
+        let cpu_before = self.cluster.cpu_micros()?;
+        let latencies = RefCell::default();
         let limit = Duration::from_secs_f64(300.0 + 120.0 * self.gibibytes);
         let result = tokio::select! {
             biased;
@@ -124,7 +127,8 @@ impl Store {
         };
         let p99 = quantile_millis(&mut latencies.take(), 0.99).map(rounded).unwrap_or_default();
         if let Err(error) = result.and_then(|()| self.print(label, start.elapsed(), cpu_before, &p99)) {
-            let (size, seconds) = (self.gibibytes, start.elapsed().as_secs());
+            let size = self.gibibytes;
+            let seconds = start.elapsed().as_secs();
             let peak = self.cluster.max_mebibytes("VmHWM").map(rounded).unwrap_or_default();
             println!("| {size} GiB | {label} | failed after {seconds} s: {error} | | {peak} | {p99} |");
             self.failed.borrow_mut().push(label.to_owned());
@@ -134,7 +138,8 @@ impl Store {
     }
 
     fn print(&self, label: &str, time: Duration, cpu_before: f64, p99: &str) -> Result<(), Error> {
-        let (cpu, peak) = ((self.cluster.cpu_micros()? - cpu_before) / 1e6, self.cluster.max_mebibytes("VmHWM")?);
+        let cpu = (self.cluster.cpu_micros()? - cpu_before) / 1e6;
+        let peak = self.cluster.max_mebibytes("VmHWM")?;
         let cells = [time.as_secs_f64(), cpu, peak].map(rounded).join(" | ");
         println!("| {} GiB | {label} | {cells} | {p99} |", self.gibibytes);
         if (MEMORY_LIMIT >> 20) < peak as u64 { Err("a member exceeded the memory limit".into()) } else { Ok(()) }
@@ -142,7 +147,8 @@ impl Store {
 
     /// Rewrites objects that are never deleted at a fixed rate, and records each latency from the time it was due.
     async fn load(&self, latencies: &RefCell<Vec<u32>>) -> Result<Vec<Infallible>, Error> {
-        let (connection, interval) = (self.cluster.connect(0).await?, Duration::from_secs(1) / PUTS_PER_SECOND);
+        let connection = self.cluster.connect(0).await?;
+        let interval = Duration::from_secs(1) / PUTS_PER_SECOND;
         let write = async |writer: u32| {
             let mut due = Instant::now() + interval * writer;
             let mut random = Random::new(u64::from(writer) + self.cluster.cpu_micros()? as u64);
@@ -162,7 +168,8 @@ impl Store {
 async fn verify(connection: &Connection, objects: u64) -> Result<(), Error> {
     for number in (0..objects).step_by(objects as usize / 20) {
         let request = pb::RangeRequest { serializable: true, ..PODS.page(number, 1) };
-        let (found, expected) = (connection.call::<pb::RangeResponse>(RANGE, request).await?, PODS.put(number, number));
+        let found = connection.call::<pb::RangeResponse>(RANGE, request).await?;
+        let expected = PODS.put(number, number);
         let is_intact = found.kvs.first().is_some_and(|kv| kv.key == expected.key && kv.value == expected.value);
         if !is_intact || found.count as u64 != objects - number {
             return Err(format!("object {number} or the count of the following objects is wrong").into());
@@ -180,7 +187,8 @@ async fn ranges(connection: &Connection, objects: u64) -> Result<(), Error> {
 
 /// Receives a snapshot file and discards it.
 async fn backup(connection: &Connection, objects: u64) -> Result<(), Error> {
-    let (mut responses, mut bytes) = (connection.snapshot().await?, 0);
+    let mut responses = connection.snapshot().await?;
+    let mut bytes = 0;
     while let Some(response) = responses.message::<pb::SnapshotResponse>().await? {
         bytes += response.blob.len() as u64;
     }
@@ -203,7 +211,8 @@ async fn catch_up(cluster: &Cluster, objects: u64) -> Result<(), Error> {
 
 async fn delete(connection: &Connection, objects: u64) -> Result<(), Error> {
     for first in (objects / 4..objects).step_by(KEYS_PER_DELETE as usize) {
-        let (key, range_end) = (PODS.key(first), PODS.key(first + KEYS_PER_DELETE));
+        let key = PODS.key(first);
+        let range_end = PODS.key(first + KEYS_PER_DELETE);
         connection.call::<()>(DELETE, pb::DeleteRangeRequest { key, range_end, prev_kv: false }).await?;
     }
     Ok(())

@@ -50,13 +50,15 @@ impl Schedule {
 }
 
 async fn client(schedule: Arc<Schedule>, mut kv: KvClient<Channel>, mut random: u64) -> ClientStats {
-    let (options, mut stats) = (&schedule.options, ClientStats::default());
+    let options = &schedule.options;
+    let mut stats = ClientStats::default();
     let value = bytes::Bytes::from(vec![b'v'; options.value_bytes]);
     while let Some(due) = schedule.next() {
         tokio::time::sleep_until(due.into()).await;
         // A linear congruential generator (Knuth) is random enough to choose a key.
         random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        let (key, percent) = (format!("{:08}", (random >> 33) % options.keys as u64).into(), (random >> 20) % 100);
+        let key = format!("{:08}", (random >> 33) % options.keys as u64).into();
+        let percent = (random >> 20) % 100;
         let sent = Instant::now();
         let outcome = if percent < options.read_percent {
             kv.range(RangeRequest { key, ..RangeRequest::default() }).await.map(|_| ())

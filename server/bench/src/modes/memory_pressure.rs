@@ -148,10 +148,12 @@ async fn measure(cluster: &Cluster, kinds: &[PressureKind], options: &Options) -
 
 /// Returns the cells of a row of the matrix, and whether it passes.
 async fn measure_script(cluster: &Cluster, script: Script, options: &Options) -> Result<(String, bool), Error> {
-    let (script, mut runtime) = (Arc::new(script), tokio::runtime::Builder::new_multi_thread());
+    let script = Arc::new(script);
+    let mut runtime = tokio::runtime::Builder::new_multi_thread();
     let runtime = runtime.worker_threads(1).max_blocking_threads(options.connections.max(1)).enable_all().build()?;
     for _ in 0..options.connections {
-        let (address, script) = (cluster.address(0).to_owned(), script.clone());
+        let address = cluster.address(0).to_owned();
+        let script = script.clone();
         runtime.spawn(async move {
             while let Ok(socket) = TcpStream::connect(&address).await {
                 let _ = follow(socket, script.clone()).await;
@@ -170,7 +172,8 @@ async fn measure_script(cluster: &Cluster, script: Script, options: &Options) ->
 }
 
 async fn slowest_large_put(cluster: &Cluster, duration: Duration) -> Result<Duration, Error> {
-    let (mut client, end) = (pb::kv_client::KvClient::new(cluster.channel().await?), Instant::now() + duration);
+    let mut client = pb::kv_client::KvClient::new(cluster.channel().await?);
+    let end = Instant::now() + duration;
     let put = pb::PutRequest { key: "large".into(), value: vec![1; LARGE_PUT_BYTES].into(), ..Default::default() };
     let mut slowest = Duration::ZERO;
     while Instant::now() < end {
@@ -232,7 +235,8 @@ async fn until_closed(socket: TcpStream) -> std::io::Result<()> {
 
 /// Sends a flood. The server's output is read and discarded, so that only the server's limits slow the flood down.
 async fn flood(mut socket: TcpStream, flood: Flood) -> std::io::Result<()> {
-    let ((mut from, mut to), mut sink) = (socket.split(), tokio::io::sink());
+    let (mut from, mut to) = socket.split();
+    let mut sink = tokio::io::sink();
     let write = async {
         for burst in 0.. {
             to.write_all(&flood.burst(burst)).await?;

@@ -82,9 +82,11 @@ async fn step<A>(
     label: String,
     work: impl Future<Output = Result<A, Error>>,
 ) -> Result<A, Error> {
-    let (start, lock) = (Instant::now(), || observations.lock().expect("not poisoned"));
+    let start = Instant::now();
+    let lock = || observations.lock().expect("not poisoned");
     let done = work.await?;
-    let (duration, rounds) = (start.elapsed(), lock().rounds);
+    let duration = start.elapsed();
+    let rounds = lock().rounds;
     // The slowest request may still be in flight.
     while {
         let observations = lock();
@@ -93,7 +95,8 @@ async fn step<A>(
         tokio::time::sleep(PROBE_PAUSE).await;
     }
     let Observations { keep_alive, put, term, failure, .. } = std::mem::take(&mut *lock());
-    let (keep_alive, put) = (keep_alive.as_millis(), put.as_millis());
+    let keep_alive = keep_alive.as_millis();
+    let put = put.as_millis();
     println!(
         "| {label} | {duration:.1?} | {} MiB | {keep_alive} ms | {put} ms | {term} |",
         cluster.mebibytes("RssAnon")?
@@ -103,7 +106,8 @@ async fn step<A>(
 
 fn start_probe(url: &str) -> Arc<Mutex<Observations>> {
     let observations = Arc::<Mutex<Observations>>::default();
-    let (url, shared) = (url.to_owned(), observations.clone());
+    let url = url.to_owned();
+    let shared = observations.clone();
     std::thread::spawn(move || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
         let failure = runtime.block_on(probe(url, &shared)).err();
@@ -114,7 +118,8 @@ fn start_probe(url: &str) -> Arc<Mutex<Observations>> {
 
 async fn probe(url: String, observations: &Mutex<Observations>) -> Result<(), Error> {
     let channel = Endpoint::from_shared(url)?.connect().await?;
-    let (mut leases, mut kv) = (LeaseClient::new(channel.clone()), KvClient::new(channel));
+    let mut leases = LeaseClient::new(channel.clone());
+    let mut kv = KvClient::new(channel);
     let id = leases.lease_grant(pb::LeaseGrantRequest { ttl: 5, id: 0 }).await?.into_inner().id;
     loop {
         let start = Instant::now();
@@ -160,9 +165,11 @@ async fn read_all(cluster: &Cluster, count: u64) -> Result<(), Error> {
 
 async fn watch(cluster: &Cluster, streams: u64, per_stream: u64) -> Result<Vec<Watch>, Error> {
     let request = create_request(pb::WatchCreateRequest { key: "watched".into(), ..Default::default() });
-    let (mut watches, per_connection) = (Vec::new(), if per_stream == 1 { STREAMS_PER_CONNECTION } else { 1 });
+    let mut watches = Vec::new();
+    let per_connection = if per_stream == 1 { STREAMS_PER_CONNECTION } else { 1 };
     while watches.len() < streams as usize {
-        let (connection, streams) = (cluster.connect(0).await?, per_connection.min(streams as usize - watches.len()));
+        let connection = cluster.connect(0).await?;
+        let streams = per_connection.min(streams as usize - watches.len());
         watches.extend(try_join_all((0..streams).map(|_| connection.watch(&request, per_stream as usize))).await?);
     }
     Ok(watches)

@@ -39,7 +39,8 @@ async fn carry(link: TcpListener, address: String) -> Result<(), Error> {
     let ((mut client, _), socket) = (link.accept().await?, TcpSocket::new_v4()?);
     socket.set_recv_buffer_size(RECEIVE_BUFFER_BYTES)?;
     let mut server = socket.connect(address.parse()?).await?;
-    let ((from_client, to_client), (from_server, to_server)) = (client.split(), server.split());
+    let (from_client, to_client) = client.split();
+    let (from_server, to_server) = server.split();
     try_join(copy_slowly(from_client, to_server), copy_slowly(from_server, to_client)).await?;
     Ok(())
 }
@@ -71,7 +72,8 @@ async fn json_call(address: &str, uploads: bool) -> Result<(), Error> {
         true => ("put", format!(r#"{{"key":"cw==","value":"{}"}}"#, BASE64_STANDARD.encode(vec![1; CALL_BYTES]))),
         false => ("range", r#"{"key":"YmlnLw==","range_end":"YmlnMA==","limit":10}"#.into()),
     };
-    let (mut socket, mut response) = (TcpStream::connect(address).await?, String::new());
+    let mut socket = TcpStream::connect(address).await?;
+    let mut response = String::new();
     let request = format!("POST /v3/kv/{route} HTTP/1.0\r\nContent-Length: {}\r\n\r\n{body}", body.len());
     socket.write_all(request.as_bytes()).await?;
     socket.read_to_string(&mut response).await?;

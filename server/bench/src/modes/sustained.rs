@@ -22,7 +22,8 @@ const PARTS: [&str; 7] = ["index", "events", "values", "entries", "buffers", "wa
 
 pub async fn run(options: &Options, puts: u64) -> Result<(), Error> {
     let cluster = Cluster::bootstrap(&options.evenkeel, 1, options).await?;
-    let (connection, rounds) = (cluster.connect(0).await?, puts.div_ceil(HISTORY * ROWS));
+    let connection = cluster.connect(0).await?;
+    let rounds = puts.div_ceil(HISTORY * ROWS);
     println!("| Memory (MiB) | {} | Allocator and other | Program | Total resident |", PARTS.join(" | "));
     println!("|---|{}", "--:|".repeat(PARTS.len() + 3));
     print_row(&cluster, "At startup").await?;
@@ -41,7 +42,8 @@ pub async fn run(options: &Options, puts: u64) -> Result<(), Error> {
 
 async fn print_row(cluster: &Cluster, label: &str) -> Result<(), Error> {
     let [allocated, resident] = [cluster.mebibytes("RssAnon")?, cluster.mebibytes("VmRSS")?].map(|it| it as f64);
-    let (mut socket, mut metrics) = (tokio::net::TcpStream::connect(cluster.address(0)).await?, String::new());
+    let mut socket = tokio::net::TcpStream::connect(cluster.address(0)).await?;
+    let mut metrics = String::new();
     socket.write_all(b"GET /metrics HTTP/1.0\r\n\r\n").await?;
     socket.read_to_string(&mut metrics).await?;
     let mut values = Vec::new();

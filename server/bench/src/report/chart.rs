@@ -18,9 +18,11 @@ fn text(x: f64, y: usize, anchor: &str, text: &str) -> String {
 pub fn ratios(title: &str, mut rows: Vec<(&str, f64)>) -> String {
     rows.retain(|(_, ratio)| ratio.log2().is_finite());
     let exponents = || rows.iter().map(|(_, ratio)| ratio.log2());
-    let (least, most) = (exponents().fold(0.0, f64::min).floor(), exponents().fold(1.0, f64::max).ceil());
+    let least = exponents().fold(0.0, f64::min).floor();
+    let most = exponents().fold(1.0, f64::max).ceil();
     let x = |ratio: f64| LABEL_WIDTH + MARGIN + PLOT_WIDTH * (ratio.log2() - least) / (most - least);
-    let (width, bottom) = (LABEL_WIDTH + PLOT_WIDTH + 2.0 * MARGIN, TITLE_HEIGHT + rows.len() * ROW_HEIGHT);
+    let width = LABEL_WIDTH + PLOT_WIDTH + 2.0 * MARGIN;
+    let bottom = TITLE_HEIGHT + rows.len() * ROW_HEIGHT;
     let mut svg = format!(
         "<svg xmlns='http://www.w3.org/2000/svg' width='{width}' height='{}' font-family='sans-serif' font-size='12'>\n\
          <rect width='100%' height='100%' fill='white'/>\n<g font-size='15'>{}</g>\n",

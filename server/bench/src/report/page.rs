@@ -12,7 +12,8 @@ pub fn updated(path: &Path, sections: &[(&str, String)]) -> Result<String, Error
 }
 
 fn replace_section(text: &str, name: &str, contents: &str) -> Result<String, String> {
-    let (begin, end) = (format!("<!-- begin generated: {name} -->"), format!("<!-- end generated: {name} -->"));
+    let begin = format!("<!-- begin generated: {name} -->");
+    let end = format!("<!-- end generated: {name} -->");
     let parts = text.split_once(&begin).and_then(|(before, rest)| Some((before, rest.split_once(&end)?.1)));
     let (before, after) = parts.ok_or_else(|| format!("expected the line {begin}, followed by {end}"))?;
     Ok(format!("{before}{begin}\n\n{}\n\n{end}{after}", contents.trim_end()))

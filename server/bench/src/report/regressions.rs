@@ -31,7 +31,8 @@ impl Comparison {
 pub fn report(comparisons: &[Comparison]) -> String {
     let worse = comparisons.iter().filter(|comparison| TOLERANCE_PERCENT < median(&comparison.changes));
     let rows = Vec::from_iter(worse.map(Comparison::row));
-    let (count, total) = (rows.len(), comparisons.len());
+    let count = rows.len();
+    let total = comparisons.len();
     let summary =
         format!("Measurements that are more than {TOLERANCE_PERCENT}% worse than the baseline: {count} of {total}.\n");
     if rows.is_empty() {

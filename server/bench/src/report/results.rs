@@ -65,8 +65,11 @@ pub struct Results {
 
 impl Results {
     pub fn new(servers: Vec<&'static str>) -> Results {
-        let (requests, watches) = (Rows(Vec::new()), Rows(Vec::new()));
-        let (memory, large_store, objects) = (Rows(Vec::new()), Rows(Vec::new()), Rows(Vec::new()));
+        let requests = Rows(Vec::new());
+        let watches = Rows(Vec::new());
+        let memory = Rows(Vec::new());
+        let large_store = Rows(Vec::new());
+        let objects = Rows(Vec::new());
         Results { servers, requests, watches, memory, large_store, objects, other_load_percent: 0.0 }
     }
 
@@ -118,7 +121,8 @@ impl Results {
 
     /// Returns the table of objects. Its ratio says how many times better Evenkeel is than the second server.
     pub fn objects_table(&self, bare_io: &[(&str, Vec<f64>)]) -> String {
-        let (names, alignment) = (self.servers.join(" | "), "--:|".repeat(self.servers.len() + 3));
+        let names = self.servers.join(" | ");
+        let alignment = "--:|".repeat(self.servers.len() + 3);
         let mut table = format!("| Measurement | {names} | Ratio | Bare I/O | Sending only |\n|---|{alignment}\n");
         for (label, samples) in &self.objects.0 {
             let cells = Vec::from_iter(samples.iter().map(|samples| median_and_range(&values(samples)))).join(" | ");

@@ -22,10 +22,15 @@ const LIST_INTERVAL: Duration = Duration::from_millis(400);
 pub async fn p99_millis(cluster: &Cluster, objects: u64, duration: Duration) -> Result<[f64; 2], Error> {
     let watches = Watches::open(cluster, cluster.revision().await?).await?;
     let connections = [cluster.connect(0).await?, cluster.connect(0).await?];
-    let (start, period, mut random) = (Instant::now(), period(duration), Random::new(0));
-    let (mut calls, connecting, end) = (JoinSet::new(), cluster.connect(0), period.end);
+    let start = Instant::now();
+    let period = period(duration);
+    let mut random = Random::new(0);
+    let mut calls = JoinSet::new();
+    let connecting = cluster.connect(0);
+    let end = period.end;
     let list = async move {
-        let (connection, mut random) = (connecting.await?, Random::new(1));
+        let connection = connecting.await?;
+        let mut random = Random::new(1);
         for due in (0..).map(|number| start + number * LIST_INTERVAL).take_while(|due| *due < end) {
             sleep_until(due.into()).await;
             PODS.read_range(&connection, random.below(objects - RANGE_KEYS + 1), RANGE_KEYS).await?;
@@ -39,7 +44,8 @@ pub async fn p99_millis(cluster: &Cluster, objects: u64, duration: Duration) -> 
     for (number, due) in (0..).map(|number| (number, start + number * CALL_INTERVAL)).take_while(|it| it.1 < period.end)
     {
         sleep_until(due.into()).await;
-        let ([pods, leases], object) = (connections.clone(), random.below(objects));
+        let [pods, leases] = connections.clone();
+        let object = random.below(objects);
         calls.spawn(async move {
             let written = match number % 2 {
                 0 => PODS.get(&pods, object).await.map(|()| None)?,
@@ -49,7 +55,8 @@ pub async fn p99_millis(cluster: &Cluster, objects: u64, duration: Duration) -> 
         });
     }
     lists.await??;
-    let (mut latencies, mut writes) = (Vec::new(), <[Timeline; 3]>::default());
+    let mut latencies = Vec::new();
+    let mut writes = <[Timeline; 3]>::default();
     for call in calls.join_all().await {
         let (due, micros, written) = call?;
         latencies.extend(period.contains(&due).then_some(micros));

@@ -117,12 +117,14 @@ async fn run_rounds<T: Copy>(
     steps: &[(usize, T)],
     measure: impl AsyncFn(Run<'_>, T) -> Result<(), Error>,
 ) -> Result<Results, Error> {
-    let (servers, start) = (options.servers(), Instant::now());
+    let servers = options.servers();
+    let start = Instant::now();
     let mut results = Results::new(servers.iter().map(|server| server.name).collect());
     for round in 0..options.rounds {
         for (step, &(members, argument)) in steps.iter().enumerate() {
             for server in (0..servers.len()).map(|offset| (round + offset) % servers.len()) {
-                let (seconds, name) = (start.elapsed().as_secs(), servers[server].name);
+                let seconds = start.elapsed().as_secs();
+                let name = servers[server].name;
                 let position =
                     format!("round {} of {}, part {} of {}", round + 1, options.rounds, step + 1, steps.len());
                 eprintln!("[{}:{:02}] {position}: {name}", seconds / 60, seconds % 60);

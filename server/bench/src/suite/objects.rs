@@ -49,7 +49,8 @@ const SINGLE_PUTS: u64 = 2_000;
 pub const DURATION: Duration = Duration::from_secs(4);
 
 pub async fn one_member(run: &mut Run<'_>) -> Result<(), Error> {
-    let (objects, duration) = (run.options.objects, run.options.duration_or(DURATION));
+    let objects = run.options.objects;
+    let duration = run.options.duration_or(DURATION);
     let connection = run.cluster.connect(0).await?;
     // The mod revision of each object, which an API server has in its cache.
     let revisions = Arc::<[_]>::from_iter((0..objects).map(|_| AtomicI64::new(0)));
@@ -105,7 +106,9 @@ pub async fn three_members(run: &mut Run<'_>) -> Result<(), Error> {
 pub fn bare_io_rows(options: &Options) -> Result<[(&'static str, Vec<f64>); 6], Error> {
     let duration = options.duration_or(DURATION) / 2;
     let puts = |batch| bare_io::replication::measure(&options.data, batch, duration);
-    let (single, many, costs) = (puts(1)?, puts(PUT_CLIENTS)?, bare_io::reads::costs(options, duration)?);
+    let single = puts(1)?;
+    let many = puts(PUT_CLIENTS)?;
+    let costs = bare_io::reads::costs(options, duration)?;
     Ok([
         (RANGE_LABEL, costs.map(|cost| cost.cpu * RANGE_KEYS as f64).into()),
         (PAGE_LABEL, costs.map(|cost| cost.cpu * PAGE_KEYS as f64).into()),
@@ -131,7 +134,8 @@ pub async fn warm_range_cpu_millis(
 
 /// Reads all objects `passes` times, and returns the CPU time per 10,000 objects.
 async fn passes_cpu_millis(cluster: &Cluster, resource: Resource, objects: u64, passes: usize) -> Result<f64, Error> {
-    let (connection, before) = (cluster.connect(0).await?, cluster.cpu_micros()?);
+    let connection = cluster.connect(0).await?;
+    let before = cluster.cpu_micros()?;
     for first in (0..passes).flat_map(|_| (0..objects).step_by(RANGE_KEYS as usize)) {
         resource.read_range(&connection, first, RANGE_KEYS.min(objects - first)).await?;
     }
@@ -147,8 +151,11 @@ async fn read_cpu_millis(
     rows: u64,
     duration: Duration,
 ) -> Result<f64, Error> {
-    let (connection, mut random) = (cluster.connect(0).await?, Random::new(rows));
-    let (start, before, mut requests) = (Instant::now(), cluster.cpu_micros()?, 0.0);
+    let connection = cluster.connect(0).await?;
+    let mut random = Random::new(rows);
+    let start = Instant::now();
+    let before = cluster.cpu_micros()?;
+    let mut requests = 0.0;
     while start.elapsed() < duration {
         resource.read_range(&connection, random.below(objects - rows + 1), rows).await?;
         requests += 1.0;
@@ -158,9 +165,11 @@ async fn read_cpu_millis(
 
 async fn mix(cluster: &Cluster, revisions: Arc<[AtomicI64]>, duration: Duration) -> Result<Sample, Error> {
     let connections = measure::connect(cluster, MIX_CLIENTS).await?;
-    let (period, mut tasks) = (measure::period(duration), JoinSet::new());
+    let period = measure::period(duration);
+    let mut tasks = JoinSet::new();
     for (client, connection) in connections.iter().cycle().take(MIX_CLIENTS).cloned().enumerate() {
-        let (revisions, mut random) = (revisions.clone(), Random::new(client as u64));
+        let revisions = revisions.clone();
+        let mut random = Random::new(client as u64);
         tasks.spawn(measure::closed_loop(period.end, async move || send(&connection, &revisions, &mut random).await));
     }
     measure::sample(cluster, period, tasks).await
@@ -169,7 +178,9 @@ async fn mix(cluster: &Cluster, revisions: Arc<[AtomicI64]>, duration: Duration)
 /// Sends one call of the mix.
 async fn send(connection: &Connection, revisions: &[AtomicI64], random: &mut Random) -> Result<(), Error> {
     let objects = revisions.len() as u64;
-    let (percent, number, seed) = (random.below(100), random.below(objects), random.below(1 << 30));
+    let percent = random.below(100);
+    let number = random.below(objects);
+    let seed = random.below(1 << 30);
     let known = &revisions[number as usize];
     match percent {
         0..45 => {

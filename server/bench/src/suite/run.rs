@@ -67,7 +67,8 @@ impl<'a> Run<'a> {
     }
 
     pub async fn large_store(&mut self) -> Result<(), Error> {
-        let (options, keys) = (self.options, self.options.large_keys);
+        let options = self.options;
+        let keys = self.options.large_keys;
         let label = |text| format!("{} keys: {text}", grouped(keys));
         put_in_batches(&self.cluster, keys, workload::put).await?;
         self.memory(ValueTable::LargeStore, &label("memory after writing the keys (MiB)"), "VmRSS")?;
@@ -94,7 +95,8 @@ impl<'a> Run<'a> {
         let keys = self.options.large_keys;
         let label = |text: &str| format!("{} keys: {text}", grouped(keys));
         put_in_batches(&self.cluster, keys, workload::put).await?;
-        let (connection, cpu_before) = (self.cluster.connect(0).await?, self.cluster.cpu_micros()?);
+        let connection = self.cluster.connect(0).await?;
+        let cpu_before = self.cluster.cpu_micros()?;
         let range_keys = keys.min(1_000_000);
         workload::range(&connection, 0, range_keys, 0).await?;
         let cpu_millis = (self.cluster.cpu_micros()? - cpu_before) / 1e3;
@@ -157,7 +159,8 @@ impl<'a> Run<'a> {
 
     /// Measures a request workload once for each number of clients, or a watch workload once.
     pub async fn workload(&mut self, workload: Workload, client_counts: &[usize], keys: u64) -> Result<(), Error> {
-        let (members, duration) = (counted(self.cluster.size(), "member"), self.options.duration());
+        let members = counted(self.cluster.size(), "member");
+        let duration = self.options.duration();
         match workload.load() {
             Load::Requests(operation) => {
                 let store = if keys == KEYS { String::new() } else { format!(", store of {} keys", grouped(keys)) };

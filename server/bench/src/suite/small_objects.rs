@@ -22,14 +22,19 @@ const JOIN_TIMEOUT: Duration = Duration::from_secs(120);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 pub async fn measure(run: &mut Run<'_>) -> Result<(), Error> {
-    let (options, program, objects) = (run.options, run.program(), 2 * run.options.objects);
+    let options = run.options;
+    let program = run.program();
+    let objects = 2 * run.options.objects;
     let cluster = &mut run.cluster;
     put_in_batches(cluster, objects, |position| EVENTS.put(scatter(position, objects), position)).await?;
     put_round_robin(cluster, LATER_ENTRIES, 1, 256).await?;
     cluster.wait_until_idle(SETTLE_TIME_MAX).await?;
 
-    let (revision, writer) = (cluster.revision().await?, cluster.connect(0).await?);
-    let (bytes, cpu, start) = (device_bytes(&options.data), cluster.cpu_micros()?, Instant::now());
+    let revision = cluster.revision().await?;
+    let writer = cluster.connect(0).await?;
+    let bytes = device_bytes(&options.data);
+    let cpu = cluster.cpu_micros()?;
+    let start = Instant::now();
     let learner = cluster.add_learner(program, options).await?;
     let has_all = |status: pb::StatusResponse| status.header.is_some_and(|header| revision <= header.revision);
     while !timeout(POLL_INTERVAL, cluster.status(1)).await.is_ok_and(|status| status.is_ok_and(has_all)) {

@@ -91,7 +91,8 @@ impl Login {
 
     /// Connects and logs in. `timeout` applies to each request.
     pub async fn connect(&self, connection: &Connection, timeout: Duration) -> Result<Client, String> {
-        let (endpoints, options) = (connection.endpoints(), self.options(connection)?.with_timeout(timeout));
+        let endpoints = connection.endpoints();
+        let options = self.options(connection)?.with_timeout(timeout);
         let client = Client::connect(&endpoints, Some(options)).await;
         client.map_err(|error| {
             let is_outage = matches!(error.code(), tonic::Code::Unavailable | tonic::Code::DeadlineExceeded);

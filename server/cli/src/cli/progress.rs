@@ -55,7 +55,8 @@ impl Progress {
             return;
         }
         self.shown = Some(Instant::now());
-        let (label, percent) = (self.label, (self.done * 100 / total.max(1)).min(99));
+        let label = self.label;
+        let percent = (self.done * 100 / total.max(1)).min(99);
         let filled = percent as usize * BAR_WIDTH / 100;
         let bar = "█".repeat(filled) + &"░".repeat(BAR_WIDTH - filled);
         // Errors are ignored, so that the work continues if the stream is closed.

@@ -21,7 +21,8 @@ pub(super) async fn members(config: &Config, env: &Env, domain: &str, suffix: &s
     let trusts_public =
         config.peer_tls.as_ref().is_some_and(|tls| tls.trusted_ca_file.is_none() && tls.self_signed_years.is_none());
     let within = format!(".{}", domain.trim_end_matches('.').to_lowercase());
-    let (found, mut urls) = (Resolver::of_system().targets([&services[0].1, &services[1].1]).await, BTreeSet::new());
+    let found = Resolver::of_system().targets([&services[0].1, &services[1].1]).await;
+    let mut urls = BTreeSet::new();
     for ((scheme, service), targets) in services.iter().zip(found) {
         for Target { host, port, .. } in
             targets.map_err(|why| format!("error querying DNS SRV records for {service}: {why}"))?
@@ -34,7 +35,8 @@ pub(super) async fn members(config: &Config, env: &Env, domain: &str, suffix: &s
             urls.insert(format!("{scheme}://{host}:{port}"));
         }
     }
-    let (mut own, mut members) = (Vec::new(), Members::new());
+    let mut own = Vec::new();
+    let mut members = Members::new();
     for url in &urls {
         match is_own(config, env, url).await {
             true => own.push(url.clone()),

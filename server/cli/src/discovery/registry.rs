@@ -102,7 +102,8 @@ impl Session {
     }
 
     async fn gather(mut self, config: &Config) -> Result<Members, Status> {
-        let (size, own) = (self.size().await?, &config.initial_advertise_peer_urls);
+        let size = self.size().await?;
+        let own = &config.initial_advertise_peer_urls;
         let all = format!("{}/members", self.prefix);
         let key = format!("{all}/{:x}", member_id(own, &config.initial_cluster_token));
         let entry = (key, written(&[(config.name.clone(), own.clone())]));

@@ -27,7 +27,9 @@ impl CommandLine {
     /// Splits `arguments`, which start with the program name, according to the definitions in `root`.
     pub fn read(mut root: Command, arguments: impl Iterator<Item = OsString>) -> Result<CommandLine, clap::Error> {
         root.build();
-        let (mut command, mut rest, mut line) = (&root, arguments.peekable(), CommandLine::default());
+        let mut command = &root;
+        let mut rest = arguments.peekable();
+        let mut line = CommandLine::default();
         line.commands.extend(rest.next());
         while let Some(argument) = rest.next().filter(|argument| argument != "--") {
             if !is_flag(&argument) {
@@ -115,7 +117,8 @@ fn find_flag<'a>(command: &'a Command, name: &str) -> Option<&'a Arg> {
 
 /// Converts a list or an integer to clap's syntax. Leading zeros stay decimal, as in earlier releases.
 fn respelled(flag: &Arg, value: &OsStr) -> Option<String> {
-    let (text, kind) = (value.to_str()?, flag.get_value_parser().type_id());
+    let text = value.to_str()?;
+    let kind = flag.get_value_parser().type_id();
     if flag.get_value_delimiter().is_some() {
         return Some(text.replace('"', ""));
     }

@@ -17,7 +17,8 @@ pub(super) fn config(values: &Values, warnings: &mut Vec<String>) -> Result<Auth
         ))
     };
     let mut parts = values.text("auth-token").split(',').map(str::trim);
-    let (kind, mut options) = (parts.next().unwrap_or_default(), BTreeMap::new());
+    let kind = parts.next().unwrap_or_default();
+    let mut options = BTreeMap::new();
     for part in parts {
         let (name, value) = part.split_once('=').ok_or_else(|| wrong(format!("{part:?} is not NAME=VALUE")))?;
         if options.insert(name, value).is_some() {

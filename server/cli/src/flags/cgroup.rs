@@ -31,7 +31,8 @@ fn unescaped(field: &[u8]) -> PathBuf {
 ///
 /// The files are read as bytes, because the name of any other mount may be invalid UTF-8.
 pub fn memory_limit_in(read: impl Fn(&Path) -> Option<Vec<u8>>) -> Option<u64> {
-    let (groups, mounts) = (read("/proc/self/cgroup".as_ref())?, read("/proc/self/mountinfo".as_ref())?);
+    let groups = read("/proc/self/cgroup".as_ref())?;
+    let mounts = read("/proc/self/mountinfo".as_ref())?;
     let has_memory = |list: &[u8]| split(list, b',').any(|name| name == b"memory");
     let limit_of_mount = |line: &[u8]| {
         let fields = Vec::from_iter(split(line, b' '));
@@ -43,12 +44,14 @@ pub fn memory_limit_in(read: impl Fn(&Path) -> Option<Vec<u8>>) -> Option<u64> {
         };
         let group = split(&groups, b'\n').find_map(|line| {
             let mut fields = line.splitn(3, |byte| *byte == b':');
-            let (controllers, group) = (fields.nth(1)?, Path::new(OsStr::from_bytes(fields.next()?)));
+            let controllers = fields.nth(1)?;
+            let group = Path::new(OsStr::from_bytes(fields.next()?));
             if is_version_2 { controllers.is_empty() } else { has_memory(controllers) }.then_some(group)
         })?;
         // A container often has its own cgroup mounted as the root, while `/proc/self/cgroup` shows the path on the
         // host.
-        let (mounted_at, relative) = (unescaped(mounted_at), group.strip_prefix(unescaped(root)).ok());
+        let mounted_at = unescaped(mounted_at);
+        let relative = group.strip_prefix(unescaped(root)).ok();
         let own = mounted_at.join(relative.unwrap_or(Path::new("")));
         let limits = own.ancestors().take_while(|folder| folder.starts_with(&mounted_at)).flat_map(|folder| {
             // In version 1, this line includes the ancestors that are not mounted.

@@ -14,7 +14,8 @@ use evenkeel_server::config::{CompactionRetention, REVISIONS_INTERVAL};
 
 /// The retention that the two flags specify, or `None` if auto-compaction is off.
 pub(super) fn keep(values: &Values, warnings: &mut Vec<String>) -> Result<Option<CompactionRetention>, ConfigError> {
-    let (mode, text) = (values.text("auto-compaction-mode"), values.text("auto-compaction-retention"));
+    let mode = values.text("auto-compaction-mode");
+    let text = values.text("auto-compaction-retention");
     if values.iter().any(|(flag, value, _)| flag.name == "auto-compaction-mode" && value.is_empty()) {
         return Err(ConfigError::config(
             "undefined auto-compaction-mode; --auto-compaction-mode must be periodic or revision",

@@ -93,8 +93,8 @@ fn registry(values: &Values) -> Result<DiscoveryService, ConfigError> {
         _ => Err(ConfigError::config(format!("--{one} and --{other} must both be present"))),
     };
     let identity = both("discovery-cert", "discovery-key")?.map(|(cert, key)| KeyFiles { cert, key });
-    let (trusted_ca_file, takes_any_server) =
-        (text("discovery-cacert"), values.is_true("discovery-insecure-skip-tls-verify"));
+    let trusted_ca_file = text("discovery-cacert");
+    let takes_any_server = values.is_true("discovery-insecure-skip-tls-verify");
     let is_tls = identity.is_some()
         || trusted_ca_file.is_some()
         || takes_any_server

@@ -70,7 +70,8 @@ pub fn duration(text: &str) -> Option<Duration> {
 /// Go's error message for a text that [`duration`] rejects.
 pub fn duration_fault(text: &str) -> String {
     let unsigned = text.strip_prefix(['+', '-']).unwrap_or(text);
-    let (mut rest, quoted) = (unsigned, format!("{text:?}"));
+    let mut rest = unsigned;
+    let quoted = format!("{text:?}");
     while !rest.is_empty() {
         let digits = rest.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(rest.len());
         if rest[..digits].parse::<f64>().is_err() {

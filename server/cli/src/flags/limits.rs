@@ -79,7 +79,8 @@ impl Settings {
 
 fn fit_capacity(capacity: &mut Capacity, memory_limit: u64, fixed: &[&str]) {
     for (flag, bytes_each, place) in FOLLOWING.into_iter().filter(|(flag, ..)| !fixed.contains(flag)) {
-        let (limit, fitting) = (place(capacity), (memory_limit / bytes_each).clamp(1, LIMIT_MAX) as usize);
+        let limit = place(capacity);
+        let fitting = (memory_limit / bytes_each).clamp(1, LIMIT_MAX) as usize;
         *limit = if flag == "max-bytes-in-flight" { fitting } else { fitting.min(*limit) };
     }
 }
@@ -119,7 +120,8 @@ pub(super) fn capacity(values: &Values) -> Result<Capacity, ConfigError> {
 }
 
 pub(super) fn limits(values: &Values) -> Result<Limits, ConfigError> {
-    let (mut limits, all) = (Limits::DEFAULT, Limits::all());
+    let mut limits = Limits::DEFAULT;
+    let all = Limits::all();
     for (flag, name) in [("max-apply-backlog", "apply_backlog"), ("max-waiting-reads", "waiting_reads")] {
         let least = all.iter().find(|limit| limit.name == name).expect("a limit").least;
         limits.set(name, limit(values, flag, least)?);

@@ -156,7 +156,8 @@ fn config(values: &Values, warnings: &mut Vec<String>) -> Result<Config, ConfigE
         Some(text) => urls::cluster(text).unwrap_or_default(),
         None => vec![(name.clone(), peer_urls.clone())],
     };
-    let (gates, usual) = (Gates::read(values, warnings)?, Config::default());
+    let gates = Gates::read(values, warnings)?;
+    let usual = Config::default();
     let only = |flag| Some(values.list(flag)).filter(|names| !names.is_empty() && names.iter().all(|name| name != "*"));
     let count = |flag| Some(values.unsigned(flag)).filter(|count| 0 < *count);
     Ok(Config {

@@ -24,7 +24,8 @@ struct Side<'a> {
 
 /// Fills in the TLS settings of `config`.
 pub(super) fn configure(config: &mut Config, values: &Values, warnings: &mut Vec<String>) -> Result<(), ConfigError> {
-    let (client, peer) = (Side { values, name: "client", prefix: "" }, Side { values, name: "peer", prefix: "peer-" });
+    let client = Side { values, name: "client", prefix: "" };
+    let peer = Side { values, name: "peer", prefix: "peer-" };
     let client_urls = [&config.listen_client_urls, &config.listen_client_http_urls, &config.listen_metrics_urls];
     let members_urls = config.initial_cluster.iter().map(|(_, urls)| urls);
     let peer_urls = members_urls.chain([&config.listen_peer_urls, &config.initial_advertise_peer_urls]);
@@ -37,7 +38,8 @@ pub(super) fn configure(config: &mut Config, values: &Values, warnings: &mut Vec
         (&peer, &config.peer_tls, &config.listen_peer_urls, true),
     ] {
         for url in urls {
-            let (parts, prefix) = (Url::of(url), side.prefix);
+            let parts = Url::of(url);
+            let prefix = side.prefix;
             let open = match tls {
                 None if parts.is_tls => {
                     return Err(ConfigError::config(format!(
@@ -88,7 +90,8 @@ impl Side<'_> {
         let trusted_ca_file = self.text(&format!("{prefix}trusted-ca-file"));
         // As in etcd, setting a CA file is enough to require client certificates.
         let client_cert_auth = trusted_ca_file.is_some() || values.is_true(&format!("{prefix}client-cert-auth"));
-        let (crl_file, allowed) = (self.text(&format!("{name}-crl-file")), self.allowed()?);
+        let crl_file = self.text(&format!("{name}-crl-file"));
+        let allowed = self.allowed()?;
         if !client_cert_auth && (crl_file.is_some() || allowed != Allowed::Any) {
             return Err(ConfigError::config(format!(
                 "--{name}-crl-file and --{name}-cert-allowed-* require certificate authentication; set \
@@ -148,7 +151,8 @@ impl Side<'_> {
 
     fn allowed(&self) -> Result<Allowed, ConfigError> {
         let [by_name, by_host] = ["cn", "hostname"].map(|what| format!("{}-cert-allowed-{what}", self.name));
-        let (names, hosts) = (self.values.list(&by_name), self.values.list(&by_host));
+        let names = self.values.list(&by_name);
+        let hosts = self.values.list(&by_host);
         match (names.is_empty(), hosts.is_empty()) {
             (true, true) => Ok(Allowed::Any),
             (false, true) => Ok(Allowed::CommonNames(names)),
@@ -188,8 +192,8 @@ pub fn versions(min: &str, max: &str) -> Result<std::ops::RangeInclusive<TlsVers
             "--{flag}: unexpected TLS version {other:?} (must be one of: TLS1.2, TLS1.3)"
         ))),
     };
-    let (min, max) =
-        (version("tls-min-version", min, TlsVersion::V1_2)?, version("tls-max-version", max, TlsVersion::V1_3)?);
+    let min = version("tls-min-version", min, TlsVersion::V1_2)?;
+    let max = version("tls-max-version", max, TlsVersion::V1_3)?;
     if max < min {
         return Err(ConfigError::config("--tls-min-version is greater than --tls-max-version"));
     }

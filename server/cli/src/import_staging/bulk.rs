@@ -31,7 +31,8 @@ pub fn verify(file: &ProgressFile) -> Result<impl FnOnce() -> Result<(), Fault> 
 
 /// Begins to sync each segment of the directory `member` once it is complete.
 pub fn write_back(member: &Path) -> io::Result<Writeback> {
-    let ((running, ended), root) = (channel::<()>(), member.to_owned());
+    let (running, ended) = channel::<()>();
+    let root = member.to_owned();
     let syncer = thread::Builder::new().spawn(move || {
         let mut segment = 1;
         while ended.recv_timeout(SYNC_INTERVAL) == Err(RecvTimeoutError::Timeout) {

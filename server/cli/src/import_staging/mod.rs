@@ -43,13 +43,15 @@ impl Host for RealHost {
 
 /// The start of a member on this machine.
 pub fn start(settings: &Settings) -> Start<'_> {
-    let (wal_dir, import_etcd_data) = (settings.wal_dir.as_deref().map(Path::new), settings.import_etcd_data);
+    let wal_dir = settings.wal_dir.as_deref().map(Path::new);
+    let import_etcd_data = settings.import_etcd_data;
     Start { host: &RealHost, config: &settings.config, wal_dir, import_etcd_data }
 }
 
 /// Imports etcd's directory, and logs the outcome.
 pub async fn run(etcd: Pending<'_>, settings: &Settings) -> Result<(), String> {
-    let (began, layout) = (Instant::now(), start(settings).layout());
+    let began = Instant::now();
+    let layout = start(settings).layout();
     let Completed { source, imported: Imported { state, warnings }, was_prepared, kept } = etcd.run().await?;
     warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
     if let Some(target) = fs::read_link(kept.join(WAL_DIR)).ok().filter(|_| layout.wal_dir.is_none()) {
@@ -86,7 +88,8 @@ pub async fn run(etcd: Pending<'_>, settings: &Settings) -> Result<(), String> {
 /// Chooses the release level. While etcd's files are kept, a member stays at etcd's version unless `--release-level`
 /// is set. Otherwise the cluster version would rise as soon as the last member has moved, and that etcd could not return.
 pub fn release(settings: &Settings) -> Release {
-    let (layout, wanted) = (start(settings).layout(), settings.config.release);
+    let layout = start(settings).layout();
+    let wanted = settings.config.release;
     let file = layout.member.join(ETCD_VERSION);
     let Some(version) = fs::read_to_string(&file).ok().and_then(|text| text.trim().parse().ok()) else { return wanted };
     let kept = Release::turned_on_by(Some(version));

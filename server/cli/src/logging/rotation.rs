@@ -48,8 +48,10 @@ impl RotatingFile {
     pub(super) fn open(path: &str, rotation: Rotation) -> io::Result<(OwnedFd, RotatingFile)> {
         let files = Files::of(std::path::absolute(path)?, rotation);
         fs::create_dir_all(&files.directory)?;
-        let (file, directory) = (append(&files.path, 0o600)?, File::open(&files.directory)?);
-        let ((tidy, wishes), old) = (sync_channel(1), files.clone());
+        let file = append(&files.path, 0o600)?;
+        let directory = File::open(&files.directory)?;
+        let (tidy, wishes) = sync_channel(1);
+        let old = files.clone();
         std::thread::Builder::new().name("old logs".into()).spawn(move || {
             for error in [()].into_iter().chain(wishes).filter_map(|()| old.tidy().err()) {
                 tracing::warn!(%error, "cannot compress or remove old log files; check their directory");
@@ -69,8 +71,8 @@ impl RotatingFile {
     }
 
     fn make_room(&mut self, bytes: u64) -> io::Result<()> {
-        let (present, Files { path, directory, around: (before, behind), rotation }) =
-            (self.file.metadata()?, &self.files);
+        let present = self.file.metadata()?;
+        let Files { path, directory, around: (before, behind), rotation } = &self.files;
         // Another program, such as logrotate, has renamed or removed the file.
         if !path.metadata().is_ok_and(|named| (named.dev(), named.ino()) == (present.dev(), present.ino())) {
             self.file = append(path, present.mode())?;

@@ -12,9 +12,11 @@ const FILE_BYTES_MAX: u64 = 1 << 20;
 
 /// Loads the limits, and starts the thread that keeps them current. A hanging file system then stops only that thread.
 pub fn follow(path: &str) -> Result<ClientLimits, String> {
-    let (limits, first) = (ClientLimits::default(), read(path));
+    let limits = ClientLimits::default();
+    let first = read(path);
     load(&limits, path, &first).map_err(|error| format!("cannot use --client-limits-file {path}: {error}"))?;
-    let (current, path) = (limits.clone(), path.to_owned());
+    let current = limits.clone();
+    let path = path.to_owned();
     let thread = std::thread::Builder::new().name("client limits".into());
     thread.spawn(move || poll(&current, &path, first)).map_err(|error| format!("cannot start a thread: {error}"))?;
     Ok(limits)

@@ -135,7 +135,8 @@ fn run(settings: &Settings, build: Build) -> Result<End, String> {
     }
     files::of_this_process().allow_clients(settings.config.capacity.client_connections);
     let (cores, threads) = runtime::cores_and_threads();
-    let (memory_limit, max_bytes_in_flight) = (settings.memory_limit, settings.config.capacity.bytes_in_flight);
+    let memory_limit = settings.memory_limit;
+    let max_bytes_in_flight = settings.config.capacity.bytes_in_flight;
     tracing::info!(
         cores,
         worker_threads = threads,
@@ -346,7 +347,8 @@ fn member_directory(data_dir: &str) -> PathBuf {
     if let Ok(found) = member.metadata()
         && (found.mode() & 0o077 != 0 || found.uid() != rustix::process::geteuid().as_raw())
     {
-        let (path, mode) = (member.display(), format!("{:o}", found.mode() & 0o777));
+        let path = member.display();
+        let mode = format!("{:o}", found.mode() & 0o777);
         tracing::warn!(%path, mode, owner = found.uid(), "check file permission: other users may be able to access \
             the data; chown the directory to this user and chmod it to 700");
     }

@@ -338,7 +338,8 @@ fn activity(thread: u32) -> Option<(String, u64)> {
 
 /// Probes the disk with a cheap operation that queues behind all earlier ones. The flag is set when it completes.
 fn ask(disk: &Arc<dyn Disk>) -> Option<Arc<AtomicBool>> {
-    let (disk, answered) = (Arc::clone(disk), Arc::new(AtomicBool::new(false)));
+    let disk = Arc::clone(disk);
+    let answered = Arc::new(AtomicBool::new(false));
     let answer = Arc::clone(&answered);
     let question = move || {
         if let Ok(runtime) = tokio::runtime::Builder::new_current_thread().build() {

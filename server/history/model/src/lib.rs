@@ -124,7 +124,8 @@ impl Model for Scope {
     }
 
     fn trace(&self, actions: &[Action]) -> Vec<String> {
-        let (mut world, mut lines) = (World::new(self), Vec::new());
+        let mut world = World::new(self);
+        let mut lines = Vec::new();
         for (number, action) in (1..).zip(actions) {
             lines.push(format!("{number}. {action:?}"));
             if world.act(*action).is_err() {

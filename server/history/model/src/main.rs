@@ -6,7 +6,8 @@ use evenkeel_history_model::{LARGE, SMALL, explore};
 use evenkeel_raft_model::explore::EVERYTHING;
 
 fn main() -> ExitCode {
-    let (names, scopes) = (Vec::from_iter(std::env::args().skip(1)), [&SMALL[..], &LARGE].concat());
+    let names = Vec::from_iter(std::env::args().skip(1));
+    let scopes = [&SMALL[..], &LARGE].concat();
     let known = Vec::from_iter(scopes.iter().map(|scope| scope.name));
     if let Some(name) = names.iter().find(|name| !known.contains(&name.as_str())) {
         eprintln!("there is no scope {name}; use one of {}", known.join(", "));
@@ -16,7 +17,9 @@ fn main() -> ExitCode {
     println!("{:<24}{:>8}{:>12}{:>14}{:>10}", "scope", "actions", "states", "transitions", "seconds");
     for scope in scopes.iter().filter(|scope| names.is_empty() || names.iter().any(|name| name == scope.name)) {
         let report = explore(scope, EVERYTHING);
-        let (states, transitions, seconds) = (report.states, report.transitions, report.time.as_secs_f64());
+        let states = report.states;
+        let transitions = report.transitions;
+        let seconds = report.time.as_secs_f64();
         println!("{:<24}{:>8}{states:>12}{transitions:>14}{seconds:>10.1}", scope.name, scope.operations);
         if let Some(violation) = report.violation {
             println!("violation: {}\n{}", violation.claim, violation.trace.join("\n"));

@@ -74,7 +74,8 @@ impl Operation {
 
     fn on(machine: usize, world: &World) -> Vec<Operation> {
         use Operation::*;
-        let (has_data, has_backup) = (world.machine(machine).directory.is_some(), !world.saved.is_empty());
+        let has_data = world.machine(machine).directory.is_some();
+        let has_backup = !world.saved.is_empty();
         let mut all = vec![Wipe(machine, Mode::Existing)];
         let quorums =
             world.running().subsets().filter_map(|set| Some((set, &world.directory(world.leader(set)?).replica)));
@@ -148,7 +149,8 @@ impl World {
         };
         let mut hasher = DefaultHasher::new();
         file.replica.log.hash(&mut hasher);
-        let (data, from_flags) = (hasher.finish(), members.cluster_id());
+        let data = hasher.finish();
+        let from_flags = members.cluster_id();
         let served = file.replica.members.iter().filter(|it| it.has_served()).map(|it| name(it.machine));
         let source = Some(&file.record).filter(|_| !file.replica.log.is_empty());
         let (record, given) = match tool {

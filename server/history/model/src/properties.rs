@@ -36,7 +36,8 @@ fn is_protected(world: &World, machine: usize) -> bool {
 
 /// Properties 1 and 2, before a member votes for a leader and takes its entries.
 pub fn check_follower(world: &World, follower: usize, leader: usize) -> Checked {
-    let (own, theirs) = (world.directory(follower), replica(world, leader));
+    let own = world.directory(follower);
+    let theirs = replica(world, leader);
     require(is_same_history(&own.replica.log, &theirs.log), || format!("mixing: m{follower} follows m{leader}"))?;
     // An outdated copy of the member's own directory is a rollback, which no rule about IDs can notice.
     let is_new = !own.replica.log.last().is_some_and(Entry::is_written) && !is_copy(world, follower);
@@ -130,7 +131,8 @@ pub fn check_bootstrap(world: &World, machine: usize, reached: Set) -> Checked {
 
 /// Property 6, before a member is told that its directory is disposable.
 pub fn check_removal(world: &World, machine: usize, peer: usize) -> Checked {
-    let (own, theirs) = (replica(world, machine), replica(world, peer));
+    let own = replica(world, machine);
+    let theirs = replica(world, peer);
     require(is_same_history(&own.log, &theirs.log), || {
         format!("unsafe advice: m{machine} is told that it was removed, by another history on m{peer}")
     })
@@ -146,7 +148,8 @@ pub fn check_settled(world: &World) -> Checked {
         require(!is_split, || format!("lasting split: m{old} serves beside the recovery on m{new}"))?;
     }
     for (machine, peer) in world.running().iter().flat_map(|machine| serving.iter().map(move |peer| (machine, peer))) {
-        let (own, theirs) = (world.directory(machine), replica(world, peer));
+        let own = world.directory(machine);
+        let theirs = replica(world, peer);
         let is_removed = theirs.removed.contains(&own.ids.member) && theirs.log.starts_with(&own.replica.log);
         let is_told =
             own.replica.machines().has(peer) && !own.replica.log.is_empty() && !world.machine(machine).is_older;

@@ -34,7 +34,8 @@ impl World {
         let candidates = machines.iter().filter(|it| !self.directory(*it).is_joining);
         let candidates = candidates.filter_map(|it| Some((it, self.directory(it).own().filter(is_voter)?)));
         let (leader, own) = candidates.max_by_key(|(it, _)| self.directory(*it).replica.end())?;
-        let (directory, colleagues) = (self.directory(leader), self.colleagues(leader));
+        let directory = self.directory(leader);
+        let colleagues = self.colleagues(leader);
         // A member may run at another URL than its listed one, but then the others cannot respond to it.
         let voters = Set::of(machines.iter().map(|it| if it == leader { own.machine } else { it }));
         let is_reached = own.machine == leader || machines == Set::of([leader]);

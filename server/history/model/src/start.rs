@@ -43,7 +43,8 @@ impl World {
     }
 
     fn with_flags<T>(&self, machine: usize, decide: impl FnOnce(&Flags) -> T) -> T {
-        let (own, mutants) = (self.machine(machine), self.mutants(machine));
+        let own = self.machine(machine);
+        let mutants = self.mutants(machine);
         let initial_cluster = Vec::from_iter(own.initial_cluster.iter().map(|it| (name(it), urls(it))));
         decide(&Flags {
             name: &name(machine),
@@ -143,7 +144,8 @@ impl World {
         let Directory { ids, record, replica, .. } = self.directory(machine).clone();
         let is_checked = self.machine(machine).mode != Mode::ForceUnchecked;
         let reached = reached.filter(|_| is_checked);
-        let (anybody, flags) = (Ids { cluster: 0, member: 0 }, self.machine(machine).initial_cluster);
+        let anybody = Ids { cluster: 0, member: 0 };
+        let flags = self.machine(machine).initial_cluster;
         let first = Set::ALL.filter(|it| flags.has(it) || record.source_peer_urls().contains(&name(it)));
         let is_listed =
             |it| first.iter().any(|peer| reached.has(peer) && self.directory(peer).replica.machines().has(it));
@@ -190,7 +192,8 @@ impl World {
         if verdict != Ok(Verdict::Start) {
             return Ok(());
         }
-        let (random, left) = (self.random(machine), Vec::from_iter(left.iter().map(name)));
+        let random = self.random(machine);
+        let left = Vec::from_iter(left.iter().map(name));
         let place = if directory.own().is_some_and(|own| own.machine == machine) && !left.is_empty() {
             urls(machine)
         } else {

@@ -91,7 +91,8 @@ impl World {
             has_seen_update: false,
         };
         let machines = std::array::from_fn(|number| hashed(machine(number)));
-        let (beginning, mutants) = (scope.beginning, scope.mutants);
+        let beginning = scope.beginning;
+        let mutants = scope.mutants;
         let mut world = World { machines, done: Vec::new(), epoch: 0, saved: Rc::default(), beginning, mutants };
         world.prepare().expect("the beginning violates no property");
         World { done: Vec::new(), ..world }
@@ -232,7 +233,8 @@ impl World {
     /// quorum among the machines `reached`.
     pub fn respond(&self, machine: usize, cluster_id: u64, caller: u64, reached: Set) -> QueryAnswer {
         let Directory { ids, record, replica, is_joining, started, .. } = self.directory(machine);
-        let (end, is_refused) = (replica.end(), cluster_id != 0 && cluster_id != ids.cluster);
+        let end = replica.end();
+        let is_refused = cluster_id != 0 && cluster_id != ids.cluster;
         let in_step = self.colleagues(machine).filter(|it| reached.has(it) && self.directory(it).replica == *replica);
         let mut members = Vec::from_iter(replica.members.iter().map(|member| member.to_proto()));
         members.iter_mut().for_each(|member| peer::hide_given_name(record, member, self.mutants(machine)));
@@ -265,7 +267,8 @@ impl World {
         if !self.machine(machine).is_running || !self.machine(peer).is_running {
             return Ok(());
         }
-        let (own, url) = (self.directory(machine).clone(), name(peer));
+        let own = self.directory(machine).clone();
+        let url = name(peer);
         let is_admitted = self.admits(peer, &own);
         if is_admitted {
             self.change_directory(peer, |it| {

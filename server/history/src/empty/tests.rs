@@ -47,7 +47,8 @@ fn half_of_the_voters_never_suffice_for_a_learner_or_for_an_early_decision() {
         // With the new voter, there are only two voters if the second one is a learner.
         members[0].is_learner = !is_learner;
         let from = |from| QueryAnswer { from, confirmed: true, members: members.clone(), ..answer() };
-        let (one, both) = ([from(101)], [from(101), from(102)]);
+        let one = [from(101)];
+        let both = [from(101), from(102)];
         assert_eq!(never_started(&one[0], &one, 103), !is_learner);
         assert!(never_started(&both[0], &both, 103) && !is_confirmed_as_new(&one, 103));
     }
@@ -76,7 +77,8 @@ fn with(mut members: Vec<pb::Member>, member: pb::Member) -> Vec<pb::Member> {
 
 #[test]
 fn the_newest_log_is_the_judge() {
-    let (now, fourth) = (with(three(), listed(104, "")), || listed(104, ""));
+    let now = with(three(), listed(104, ""));
+    let fourth = || listed(104, "");
     // The third is dead, and the others need this one's vote.
     let lags: [&[pb::Member]; 5] = [
         &now,
@@ -182,7 +184,8 @@ fn the_voters_that_recorded_a_start_overlap_the_witnesses_that_would_deny_it() {
 
 #[test]
 fn without_a_leader_an_id_is_given_up_only_when_the_logs_have_another_one_for_its_urls() {
-    let (ours, other) = (with(three(), listed(104, "")), with(three(), listed(204, "")));
+    let ours = with(three(), listed(104, ""));
+    let other = with(three(), listed(204, ""));
     let rows: [(&[&[pb::Member]], bool); 5] = [
         (&[&other, &other], true),
         (&[&three(), &other], true),

@@ -173,7 +173,8 @@ impl Connection {
 
     /// Changes that window. The windows of all open streams change by the same amount, and may become negative.
     pub fn set_stream_window(&mut self, bytes: u32) {
-        let (before, bytes) = (self.limits.stream_window, bytes.min(WINDOW_MAX));
+        let before = self.limits.stream_window;
+        let bytes = bytes.min(WINDOW_MAX);
         self.limits.stream_window = bytes;
         self.streams.resize_windows(bytes as i32 - before as i32);
         self.peer.assumed_window = self.peer.assumed_window.max(before);

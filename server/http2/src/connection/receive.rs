@@ -129,7 +129,8 @@ impl Connection {
     }
 
     fn on_data(&mut self, head: FrameHeader, data: Bytes) -> Received {
-        let (id, end) = (head.stream, head.has(flag::END_STREAM));
+        let id = head.stream;
+        let end = head.has(flag::END_STREAM);
         self.unrenewed += head.len as u32;
         if self.limits.connection_window / UPDATES_PER_WINDOW <= self.unrenewed {
             self.output.window_update(CONNECTION, std::mem::take(&mut self.unrenewed));

@@ -148,7 +148,8 @@ impl Connection {
     ) -> Option<(usize, &mut Queue)> {
         let stream = self.streams.get_mut(id).filter(|stream| !stream.is_ended)?;
         stream.is_ended = end;
-        let (initial, mut written) = (self.peer.stream_window, 0);
+        let initial = self.peer.stream_window;
+        let mut written = 0;
         if stream.queue.is_none() {
             if self.flow.turns.is_empty() && !self.flow.has_reopened(initial) {
                 written = self.flow.spend(stream, initial, data.len().min(self.output.room()));

@@ -32,7 +32,10 @@ struct Tables {
 
 static TABLES: Tables = {
     let mut tables = Tables { short: [(0, 0); 256], symbols: [0; 257], ends: [(0, 0); BITS_MAX + 1] };
-    let (mut length, mut code, mut place, mut filled) = (1, 0, 0, 0);
+    let mut length = 1;
+    let mut code = 0;
+    let mut place = 0;
+    let mut filled = 0;
     while length <= BITS_MAX {
         code *= 2;
         let mut symbol = 0;
@@ -62,7 +65,8 @@ fn first_symbol(bits: u64) -> (u16, usize) {
         return (symbol.into(), length.into());
     }
     let of_length = |length: usize| {
-        let (code, (end, place)) = ((bits >> (64 - length)) as usize, TABLES.ends[length]);
+        let code = (bits >> (64 - length)) as usize;
+        let (end, place) = TABLES.ends[length];
         (code < end).then(|| (TABLES.symbols[place - (end - code)], length))
     };
     (9..=BITS_MAX).find_map(of_length).expect("the code is complete")
@@ -70,7 +74,8 @@ fn first_symbol(bits: u64) -> (u16, usize) {
 
 /// Decodes `input` and appends the result to `out`. The result is at most 8/5 of the input's length.
 pub(super) fn decode(mut input: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
-    let (mut bits, mut count) = (0u64, 0);
+    let mut bits = 0u64;
+    let mut count = 0;
     loop {
         if count < BITS_MAX {
             while count <= 56

@@ -99,7 +99,9 @@ impl Default for Table {
 
 impl Table {
     fn field(&self, entry: &Entry) -> (&[u8], &[u8]) {
-        let (name, value, end) = (entry.name as usize, entry.value as usize, entry.end as usize);
+        let name = entry.name as usize;
+        let value = entry.value as usize;
+        let end = entry.end as usize;
         (&self.text[name..value], &self.text[value..end])
     }
 

@@ -11,7 +11,8 @@ use crate::wire::{Pair, REQUEST, RESPONSE, TRAILERS, feed, frame, take_output};
 fn unary_calls_allocate_nothing() {
     let mut pair = Pair::new(Limits::default());
     pair.watch();
-    let (mut input, mut calls) = (BytesMut::new(), Vec::new());
+    let mut input = BytesMut::new();
+    let mut calls = Vec::new();
     for round in 0..20 {
         // As from Go, each call brings a new field for the table.
         let call =

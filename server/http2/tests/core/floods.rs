@@ -23,7 +23,8 @@ fn check(limits: Limits, first: &str, again: &str, error: Error, limit: u32) {
 
 #[test]
 fn floods_of_frames_end_at_their_limits() {
-    let (limits, open) = (Limits::default, "HEADERS 1 request");
+    let limits = Limits::default;
+    let open = "HEADERS 1 request";
     check(limits(), open, "PING 0 8*", Error::PingFlood, limits().pings);
     check(limits(), open, "SETTINGS 0 4:1", Error::SettingsFlood, limits().settings);
     check(limits(), open, "HEADERS N A=b", Error::StreamErrorFlood, limits().stream_errors);
@@ -36,7 +37,8 @@ fn floods_of_frames_end_at_their_limits() {
 
 #[test]
 fn floods_of_resets_end_whoever_is_made_to_send_them() {
-    let (limits, open) = (|| Limits { hasty_resets: 500, stream_errors: 50, ..Limits::default() }, "HEADERS 1 request");
+    let limits = || Limits { hasty_resets: 500, stream_errors: 50, ..Limits::default() };
+    let open = "HEADERS 1 request";
     check(limits(), open, "HEADERS N request; RST N 8", Error::ResetFlood, 500);
     check(limits(), open, "HEADERS N request; WINDOW N 0", Error::StreamErrorFlood, 50);
     check(Limits { streams: 1, ..limits() }, open, "HEADERS N request", Error::StreamErrorFlood, 50);
@@ -57,7 +59,8 @@ fn headers_are_bounded_packed_and_unpacked() {
 
 #[test]
 fn a_client_may_send_nearly_16_mib_of_metadata() {
-    let (mut pair, value) = (Pair::new(Limits::default()), vec![b'v'; (16 << 20) - 200]);
+    let mut pair = Pair::new(Limits::default());
+    let value = vec![b'v'; (16 << 20) - 200];
     let stream = pair.client.open(&[REQUEST, &[(b"large", &value)]].concat(), true).unwrap();
     assert!(pair.client.wants_input(), "its own requests do not stop a client from reading");
     assert_eq!(pair.up(), [Event::Headers { stream, end: true }]);
@@ -87,7 +90,8 @@ fn calls_that_waited_may_be_given_up_without_limit() {
 #[test]
 fn a_client_may_ping_and_grant_for_every_data_frame() {
     let mut pair = Pair::new(Limits::default());
-    let (stream, reply) = (pair.watch(), ["WINDOW 0 5", "WINDOW 1 5", "PING 0 8*"].map(frame).concat());
+    let stream = pair.watch();
+    let reply = ["WINDOW 0 5", "WINDOW 1 5", "PING 0 8*"].map(frame).concat();
     for _ in 0..50_000 {
         pair.server.send_slice(stream, b"event");
         assert!(take_output(&mut pair.server).ends_with(b"event"));

@@ -158,11 +158,12 @@ impl Ours<'_> {
 
 /// Runs until the other end closes, which it does after the server has gone away.
 async fn our_end(case: &Case, is_server: bool, pipe: DuplexStream) {
-    let (limits, now) =
-        (Limits { stream_window: case.our_window, connection_window: 100_000, ..Limits::default() }, Duration::ZERO);
+    let limits = Limits { stream_window: case.our_window, connection_window: 100_000, ..Limits::default() };
+    let now = Duration::ZERO;
     let end = if is_server { Connection::server(limits, now) } else { Connection::client(limits, now) };
     let mut ours = Ours { end, is_server, calls: &case.calls, bodies: BTreeMap::new(), finished: 0 };
-    let ((mut reader, mut writer), mut input) = (tokio::io::split(pipe), BytesMut::with_capacity(1 << 16));
+    let (mut reader, mut writer) = tokio::io::split(pipe);
+    let mut input = BytesMut::with_capacity(1 << 16);
     loop {
         let output = ours.end.output();
         tokio::select! {

@@ -23,8 +23,10 @@ fn units_have_the_bytes_that_were_sent_and_their_content() {
     }
     let sent = drain(&mut client);
     for size in [1_000, 7, sent.len()] {
-        let (mut reader, mut input, mut forwarded, mut seen) =
-            (Reader::new(true), BytesMut::new(), Vec::new(), String::new());
+        let mut reader = Reader::new(true);
+        let mut input = BytesMut::new();
+        let mut forwarded = Vec::new();
+        let mut seen = String::new();
         for chunk in sent.chunks(size) {
             input.extend_from_slice(chunk);
             while let Some(unit) = reader.next_unit(&mut input).unwrap() {
@@ -49,8 +51,8 @@ fn another_protocol_is_recognized_and_left_untouched() {
 #[test]
 fn inserted_trailers_do_not_disturb_later_headers() {
     let now = Duration::ZERO;
-    let (mut client, mut server) =
-        (Connection::client(Limits::default(), now), Connection::server(Limits::default(), now));
+    let mut client = Connection::client(Limits::default(), now);
+    let mut server = Connection::server(Limits::default(), now);
     let streams =
         [(); 2].map(|()| client.open(&[(b":method", b"POST"), (b":scheme", b"http"), (b":path", b"/")], true).unwrap());
     let mut requests = BytesMut::from(&drain(&mut client)[..]);

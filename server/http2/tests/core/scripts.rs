@@ -52,7 +52,8 @@ impl Player {
     fn step(&mut self, step: &str) -> Result<(), Error> {
         let words: Vec<&str> = step.split_whitespace().collect();
         let number = |at: usize| words[at].parse::<usize>().unwrap();
-        let (stream, end) = (|| StreamId(number(1) as u32), words.contains(&"end"));
+        let stream = || StreamId(number(1) as u32);
+        let end = words.contains(&"end");
         match words[0] {
             "new" => (self.end, self.input, self.now) = (new_end(&words), BytesMut::new(), Duration::ZERO),
             "open" => self.seen.extend(self.end.open(REQUEST, end).err().map(|error| format!("{error:?}"))),
@@ -100,8 +101,10 @@ impl Player {
         self.seen.extend(error.map(|error| error.name().into()));
         let mut output = &take_output(&mut self.end)[..];
         while !output.is_empty() {
-            let (len, kind) = (output.get_uint(3) as usize, KINDS[output.get_u8() as usize]);
-            let (is_flagged, stream) = (output.get_u8() & 1 == 1, output.get_u32());
+            let len = output.get_uint(3) as usize;
+            let kind = KINDS[output.get_u8() as usize];
+            let is_flagged = output.get_u8() & 1 == 1;
+            let stream = output.get_u32();
             let mut payload = output.split_off(..len).unwrap();
             self.seen.push(match kind {
                 "RST" => format!("RST {stream} {:?}", ErrorCode::from(payload.get_u32())),

@@ -9,7 +9,8 @@ use crate::wire::{Pair, feed};
 #[test]
 fn a_large_payload_is_not_copied_unless_the_write_has_to_wait() {
     let mut pair = Pair::new(Limits::default());
-    let (stream, data) = (pair.watch(), Bytes::from(vec![7; 48 << 10]));
+    let stream = pair.watch();
+    let data = Bytes::from(vec![7; 48 << 10]);
     pair.server.send_data(stream, data.clone(), false);
     let slices = pair.server.vectored_output().unwrap();
     let shared = slices.filter(|slice| data.as_ptr_range().contains(&slice.as_ptr()));

@@ -20,7 +20,8 @@ pub fn frame(text: &str) -> Vec<u8> {
     let words: Vec<&str> = text.split_whitespace().collect();
     let kind = KINDS.iter().position(|kind| *kind == words[0]).expect(text) as u8;
     let number = |word: &str| word.parse::<u32>().expect(text).to_be_bytes();
-    let (mut flags, mut payload) = (if matches!(words[0], "HEADERS" | "CONTINUATION") { 4 } else { 0 }, Vec::new());
+    let mut flags = if matches!(words[0], "HEADERS" | "CONTINUATION") { 4 } else { 0 };
+    let mut payload = Vec::new();
     for word in &words[2..] {
         match *word {
             "end" | "ack" => flags |= 1,

@@ -38,7 +38,8 @@ pub fn initial_members_as_spelled(config: &Config) -> Result<(Ids, Cluster), Ser
 
 fn initial_members_at(config: &Config, spelled: fn(&[String]) -> Vec<String>) -> Result<(Ids, Cluster), ServeError> {
     own_urls(config)?;
-    let (mut members, mut own) = (BTreeMap::new(), 0);
+    let mut members = BTreeMap::new();
+    let mut own = 0;
     for (name, urls) in &config.initial_cluster {
         let peer_urls = spelled(urls);
         let id = member_id(&peer_urls, &config.initial_cluster_token, None);
@@ -75,7 +76,8 @@ pub fn own_urls(config: &Config) -> Result<&[String], ServeError> {
 /// Fails unless this member's URLs in `--initial-cluster` and `--initial-advertise-peer-urls` resolve to the same
 /// addresses.
 pub async fn check_own_urls(config: &Config, env: &Env) -> Result<(), ServeError> {
-    let (own, advertised) = (own_urls(config)?, &config.initial_advertise_peer_urls);
+    let own = own_urls(config)?;
+    let advertised = &config.initial_advertise_peer_urls;
     for _ in 0..RESOLVED_MAX {
         if address::resolve_to_same(env, own, advertised).await {
             return Ok(());
@@ -195,7 +197,8 @@ mod tests {
     fn members_that_spell_addresses_differently_found_the_same_cluster() {
         let one = config("a", "http://[::1]:1", &[("a", "http://[::1]:1"), ("b", "http://n2:2")]);
         let other = config("b", "http://n2:2", &[("a", "http://[0:0::0001]:1"), ("b", "http://N2:2/")]);
-        let (one, other) = (initial_members(&one).unwrap(), initial_members(&other).unwrap());
+        let one = initial_members(&one).unwrap();
+        let other = initial_members(&other).unwrap();
         assert_eq!(one.0.cluster, other.0.cluster);
         assert_eq!(one.1.members, other.1.members);
     }
@@ -227,7 +230,8 @@ mod tests {
         assert!(!check_at("b", "http://N2:1"), "a copy");
         let mut young = known.clone();
         young.members.values_mut().for_each(|info| info.name.clear());
-        let (stored, copy) = (Ids { cluster: 7, member: 1 }, config("b", "http://n2:1", &[]));
+        let stored = Ids { cluster: 7, member: 1 };
+        let copy = config("b", "http://n2:1", &[]);
         assert!(is_elsewhere(&copy, stored, &young.members[&1], &young).is_err(), "a copy that knows no names yet");
         let mut meant = config("b", "http://n2:1", &[]);
         meant.initial_cluster_state = ClusterState::Existing;

@@ -44,7 +44,8 @@ pub struct FirstStart(Arc<AtomicBool>);
 
 /// Whether this member's vote alone is a quorum.
 pub(crate) fn decides_alone(context: &Context, raft: &Raft) -> bool {
-    let (own, configuration) = (NodeId(context.ids.member), raft.configuration());
+    let own = NodeId(context.ids.member);
+    let configuration = raft.configuration();
     configuration.is_voter(own) && quorum::is_quorum(configuration, |voter| voter == own)
 }
 
@@ -99,10 +100,13 @@ struct Task {
 impl Task {
     async fn run(mut self) {
         let context = self.context.clone();
-        let (own, config, began) = (context.ids.member, &context.config, context.now());
+        let own = context.ids.member;
+        let config = &context.config;
+        let began = context.now();
         let known = self.shared.state().cluster().records();
         self.add_peers(&known);
-        let (mut queries, mut next_log) = (FuturesUnordered::new(), began + config.election_timeout);
+        let mut queries = FuturesUnordered::new();
+        let mut next_log = began + config.election_timeout;
         let mut timer = context.timer(Duration::ZERO);
         while !(self.is_done() && started::is_applied(self.shared.state().cluster(), own)) {
             tokio::select! {
@@ -155,7 +159,8 @@ impl Task {
     /// The URLs to query now. One query per URL uses the long timeout, in case the peer is slow. Queries with a short
     /// timeout follow while it is pending, in case it was lost.
     fn due(&mut self) -> Vec<(String, bool)> {
-        let (now, only_reports) = (self.context.now(), self.is_done() && self.is_member());
+        let now = self.context.now();
+        let only_reports = self.is_done() && self.is_member();
         let mut due = Vec::new();
         for (url, peer) in &mut self.peers {
             if peer.next_query <= now && !(only_reports && matches!(peer.response, Some(Ok(_)))) {

@@ -92,7 +92,8 @@ pub async fn confirm(context: &Context) {
     if !context.config.force_new_cluster || context.config.force_new_cluster_unchecked {
         return;
     }
-    let (own, question) = (context.incarnation.record(), query::from_member(context));
+    let own = context.incarnation.record();
+    let question = query::from_member(context);
     let queries = own.former_peer_urls().iter().map(|url| query::exchange(&context.env, url, &question, TIMEOUT));
     if let Some(rival) = recovery::rival(&own, join_all(queries).await.into_iter().flatten()) {
         incarnation::stop_for(context, &rival, &Refusal::Superseded).await;

@@ -112,7 +112,9 @@ fn membership_query() -> Question {
 ///
 /// Only members of the cluster `cluster_id` respond, or those of any cluster if it is 0.
 pub async fn existing(config: &Config, env: &Env, cluster_id: u64) -> Result<(Ids, Cluster, Record), ServeError> {
-    let (mut wants_replacement, mut round, mut adopted) = (config.replace, 0, None);
+    let mut wants_replacement = config.replace;
+    let mut round = 0;
+    let mut adopted = None;
     loop {
         let config = adopted.as_ref().unwrap_or(config);
         let timeout = SURVEY_TIMEOUT * (round + 1);
@@ -122,7 +124,8 @@ pub async fn existing(config: &Config, env: &Env, cluster_id: u64) -> Result<(Id
             (adopted, round) = (Some(Config { initial_cluster: members, ..config.clone() }), round + 1);
             continue;
         }
-        let (has_leader, surveyed) = (!survey.confirmed_by.is_empty(), env.clock.monotonic());
+        let has_leader = !survey.confirmed_by.is_empty();
+        let surveyed = env.clock.monotonic();
         mutant!(config.mutants, SuccessorNeedsNoLeader,
             when !has_leader && matches!(survey.found, Ok(Found { started: Started::Never, .. })) =>
             wants_replacement = false);
@@ -130,7 +133,8 @@ pub async fn existing(config: &Config, env: &Env, cluster_id: u64) -> Result<(Id
         let error = match stepped {
             Err(error) => error,
             Ok((Step::Start, found)) => {
-                let (ids, record) = (found.ids, found.record(&flags(config), random(env)));
+                let ids = found.ids;
+                let record = found.record(&flags(config), random(env));
                 let members = found.judge.members.into_iter().map(MemberInfo::from_proto).collect();
                 return Ok((ids, Cluster { members, ..Cluster::default() }, record));
             }
@@ -170,7 +174,8 @@ pub async fn existing(config: &Config, env: &Env, cluster_id: u64) -> Result<(Id
 /// Lists each URL of the other members in `--initial-cluster` once, because `etcdctl member add` prints the URLs of a member
 /// twice while it is being replaced. A repetition of this member's own URL is a mistake, and stays so that it is rejected.
 pub fn without_repeated_urls(config: &Config) -> Config {
-    let (mut config, mut seen) = (config.clone(), BTreeSet::new());
+    let mut config = config.clone();
+    let mut seen = BTreeSet::new();
     let others = config.initial_cluster.iter_mut().filter(|(name, _)| *name != config.name);
     others.for_each(|(_, urls)| urls.retain(|url| seen.insert(url.clone())));
     config.initial_cluster.retain(|(_, urls)| !urls.is_empty());
@@ -210,8 +215,10 @@ async fn survey(config: &Config, env: &Env, cluster_id: u64, timeout: Duration) 
     }
     let own_urls = bootstrap::own_urls(config).unwrap_or_default();
     let is_own = |member: &pb::Member| address::same(own_urls, &member.peer_urls);
-    let (mut answers, mut confirmed_by) = (Vec::new(), Vec::new());
-    let (mut reached, mut silent) = (Vec::new(), Vec::new());
+    let mut answers = Vec::new();
+    let mut confirmed_by = Vec::new();
+    let mut reached = Vec::new();
+    let mut silent = Vec::new();
     let mut reason = "--initial-cluster names no other member".to_owned();
     while let Some((answer, url)) = queries.next().await {
         failpoint!(env, "membership.join_response");
@@ -331,7 +338,8 @@ async fn normalize_urls(config: &Config, env: &Env, mut answer: QueryAnswer) -> 
 
 /// Determines this member's ID and whether it has started before. Returns `None` if there are no responses.
 fn identify(config: &Config, answers: &[QueryAnswer]) -> Option<Result<Found, ServeError>> {
-    let (flags, checked) = (flags(config), |found: Found| check_release(config, &found.judge).map(|()| found));
+    let flags = flags(config);
+    let checked = |found: Found| check_release(config, &found.judge).map(|()| found);
     let found = empty::identify(&flags, empty::judge(&flags, answers)?, answers);
     Some(found.map_err(|refusal| refused(config, refusal)).and_then(checked))
 }

@@ -54,7 +54,8 @@ impl Updates {
     fn refresh(&mut self, roster: &Roster) {
         let before = std::mem::take(&mut self.urls);
         for (peer, url, _) in roster.peer_urls().filter(|(.., is_listed)| *is_listed) {
-            let (key, is_known) = ((peer, url.clone()), before.keys().any(|(known, _)| *known == peer));
+            let key = (peer, url.clone());
+            let is_known = before.keys().any(|(known, _)| *known == peer);
             let is_untried = before.get(&key).copied().unwrap_or(is_known);
             self.urls.insert(key, is_untried);
         }
@@ -104,7 +105,9 @@ impl PeerCheck {
         roster: &Roster,
         first_start: &FirstStart,
     ) {
-        let (now, config, own) = (context.now(), &context.config, NodeId(context.ids.member));
+        let now = context.now();
+        let config = &context.config;
+        let own = NodeId(context.ids.member);
         let interval = INTERVAL_MIN.max(SILENT_ELECTIONS * config.election_timeout);
         self.heard.retain(|_, at| now < *at + interval);
         self.record_earlier_peers(context, shared);
@@ -117,12 +120,14 @@ impl PeerCheck {
         self.next = Some(now + interval);
         self.recorded.clear();
         let updates = self.updates.lock().expect("not poisoned");
-        let (mut members, record) = (raft.configuration().members(), context.incarnation.record());
+        let mut members = raft.configuration().members();
+        let record = context.incarnation.record();
         let is_joining = members.is_empty();
         let is_leaderless = SILENT_ELECTIONS * config.election_ticks() <= raft.elapsed_since_leader_ticks();
         mutant!(config.mutants, OnlyLeaderlessAsks, when !is_leaderless => return);
         members.remove(&own);
-        let (mut targets, mut heard) = (Vec::new(), Vec::new());
+        let mut targets = Vec::new();
+        let mut heard = Vec::new();
         if members.is_empty() && !is_joining {
             // A former peer may have been forced into a cluster of its own too.
             targets.extend(record.former_peer_urls().iter().map(|url| (url.clone(), false)));
@@ -155,7 +160,8 @@ impl PeerCheck {
         };
         let chosen = self.chosen.clone();
         tokio::spawn(async move {
-            let (mut answers, member) = (round.ask_all(&targets).await, round.member(&record));
+            let mut answers = round.ask_all(&targets).await;
+            let member = round.member(&record);
             let founder = member.founder();
             if may_found && peer::may_found(members.iter().map(|id| id.0), &answers) {
                 round.adopt(|own| own).await;
@@ -182,7 +188,8 @@ impl PeerCheck {
         {
             return;
         }
-        let (context, is_moving) = (context.clone(), self.is_moving.clone());
+        let context = context.clone();
+        let is_moving = self.is_moving.clone();
         tokio::spawn(async move {
             let record = if record.is_unknown() { record } else { with_founder(&context, record) };
             if incarnation::replace(&context, |own| record.has_left(&own).then(|| record.clone())).await {
@@ -196,7 +203,8 @@ impl PeerCheck {
     fn record_earlier_peers(&mut self, context: &Arc<Context>, shared: &Arc<Shared>) {
         for &peer in self.heard.keys() {
             if context.incarnation.is_earlier(peer) && !context.incarnation.is_unknown() && self.recorded.insert(peer) {
-                let (context, shared) = (context.clone(), shared.clone());
+                let context = context.clone();
+                let shared = shared.clone();
                 tokio::spawn(async move { started::record(&context, &shared, peer.0, true).await });
             }
         }
@@ -233,7 +241,8 @@ impl Round {
 
     /// Returns the response of the member at `url`, if it supports incarnations.
     async fn ask(&self, url: &str, is_configured: bool) -> Option<QueryAnswer> {
-        let (context, question) = (&self.context, query::from_member(&self.context));
+        let context = &self.context;
+        let question = query::from_member(&self.context);
         let answer = tokio::select! {
             biased;
             () = context.lifecycle.stopped() => return None,
@@ -246,7 +255,8 @@ impl Round {
         if answer.error.is_empty() {
             self.updates.lock().expect("not poisoned").responded(NodeId(answer.from), url);
         }
-        let (is_untried, members) = (self.updates.lock().expect("not poisoned").is_untried(url), &self.members);
+        let is_untried = self.updates.lock().expect("not poisoned").is_untried(url);
+        let members = &self.members;
         let response = Response { url, answer: &answer, is_configured, claims_url, is_untried, members, is_known };
         let record = context.incarnation.record();
         let member = self.member(&record);

@@ -268,7 +268,8 @@ mod tests {
 
     #[test]
     fn a_request_has_one_outcome_for_as_long_as_it_may_be_asked_for_again() {
-        let (changes, at) = (Changes::default(), Duration::from_secs);
+        let changes = Changes::default();
+        let at = Duration::from_secs;
         let is_new = |id, now| changes.once(id, at(now), at(now + 14)).map(|(_, first)| first.is_some());
         assert_eq!(is_new(7, 0), Ok(true));
         assert_eq!(is_new(7, 13), Ok(false));

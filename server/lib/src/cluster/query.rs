@@ -208,8 +208,10 @@ fn mismatch(context: &Arc<Context>, query: &Query, theirs: Option<&Record>) -> O
 }
 
 async fn respond(membership: &Arc<Membership>, mut query: Query, log: Log) -> Result<QueryAnswer, String> {
-    let (context, theirs) = (&membership.context, query.incarnation.take().map(Record::from));
-    let (Ids { cluster, member: own }, mismatch) = (context.ids, mismatch(context, &query, theirs.as_ref()));
+    let context = &membership.context;
+    let theirs = query.incarnation.take().map(Record::from);
+    let Ids { cluster, member: own } = context.ids;
+    let mismatch = mismatch(context, &query, theirs.as_ref());
     let is_running = mismatch.is_none() && query.question.is_none() && query.from != 0 && query.from != own;
     let is_listed = log.cluster.members.contains_key(&query.from);
     // A member that has proposed its name has had its start recorded by a quorum already.
@@ -252,7 +254,8 @@ async fn respond(membership: &Arc<Membership>, mut query: Query, log: Log) -> Re
     let mut names = log.names.clone();
     names
         .extend(known.members.iter().filter(|(_, info)| info.has_started()).map(|(id, info)| (*id, info.name.clone())));
-    let (mut members, mutants) = (listed(if confirmed { known } else { &log.cluster }, &names), context.config.mutants);
+    let mut members = listed(if confirmed { known } else { &log.cluster }, &names);
+    let mutants = context.config.mutants;
     for member in members.iter_mut().filter(|member| !log.names.contains_key(&member.id)) {
         peer::hide_given_name(&record, member, mutants);
     }

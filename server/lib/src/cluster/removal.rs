@@ -13,7 +13,8 @@ pub fn stop_if_removed(context: &Arc<Context>, shared: &Arc<Shared>) {
     let (_, cluster) = shared.published().known_cluster();
     // With `--force-new-cluster`, a later entry undoes the removal, and the member is in the latest configuration.
     if cluster.removed.contains(&context.ids.member) && shared.published().outside_configuration() {
-        let (context, shared) = (context.clone(), shared.clone());
+        let context = context.clone();
+        let shared = shared.clone();
         tokio::spawn(async move {
             // Allow one election timeout for sending pending responses and handing off leadership.
             if context.sleep(context.config.election_timeout).await.is_ok()

@@ -271,7 +271,8 @@ impl Roster {
 
     /// Builds the health report that the checks of membership changes use.
     pub fn health(&self, raft: &Raft, context: &Context) -> Health {
-        let (now, config) = (context.now(), &context.config);
+        let now = context.now();
+        let config = &context.config;
         let heard_for = |id: NodeId| {
             let heard = self.contacts.since(id, now)?;
             let connected = self.connected.get(&id);
@@ -354,7 +355,8 @@ mod tests {
 
     #[test]
     fn a_new_unknown_peer_evicts_the_longest_silent_one() {
-        let (mut unknown, one_more) = (full(), NodeId(99));
+        let mut unknown = full();
+        let one_more = NodeId(99);
         // An unknown peer's responses include no URLs.
         assert_eq!(unknown.record_contact(NodeId(1), &[], at(17)), Admission::Known);
         assert_eq!(
@@ -384,7 +386,8 @@ mod tests {
     }
     #[test]
     fn a_member_that_moved_is_looked_for_at_both_places_until_the_cluster_knows() {
-        let (mut roster, two) = (Roster::default(), NodeId(2));
+        let mut roster = Roster::default();
+        let two = NodeId(2);
         roster.known.insert(two, url(2));
         let both = [url(2), url(9)].concat();
         assert!(!roster.moved(two, &url(2)) && !roster.moved(two, &[]), "that is known");

@@ -154,7 +154,8 @@ fn may_add(cluster: &Cluster, seen: (&Health, Limits), member: &pb::Member) -> R
 /// milliseconds. The change does not wait for the members that it affects, so a member that dies before publishing its
 /// name cannot block its own removal.
 pub fn unpublished_voter(cluster: &Cluster, health: &Health, changes: &[MemberChange]) -> Option<u64> {
-    let (mut touched, mut voters_move) = (BTreeSet::new(), false);
+    let mut touched = BTreeSet::new();
+    let mut voters_move = false;
     for change in changes {
         let (MemberChange::AddVoter(id) | MemberChange::AddLearner(id) | MemberChange::Remove(id)) = change;
         touched.insert(id.0);
@@ -188,7 +189,8 @@ fn may_remove(cluster: &Cluster, seen: (&Health, Limits), id: u64) -> Result<(),
     if cluster.is_learner(id) {
         return Ok(());
     }
-    let (mut left, mut started) = (0, 0);
+    let mut left = 0;
+    let mut started = 0;
     for (_, info) in cluster.voters().filter(|(voter, _)| *voter != id) {
         left += 1;
         started += usize::from(info.has_started());

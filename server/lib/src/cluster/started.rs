@@ -73,7 +73,8 @@ pub async fn record(context: &Arc<Context>, shared: &Arc<Shared>, id: u64, is_li
         return Ok(());
     }
     mutant!(context.config.mutants, StartNotRecorded => return Ok(()));
-    let (disk, known) = (&context.env.disk, recorded(context).await?);
+    let disk = &context.env.disk;
+    let known = recorded(context).await?;
     if !known.contains(&id) {
         if !is_listed && FILES_MAX <= known.len() {
             return Err(io::Error::other(format!("there are already {FILES_MAX} files named {PREFIX}*")));

@@ -130,7 +130,8 @@ pub(crate) fn arrives(
 /// Called after an entry is applied. Publishes any change of the cluster version or the downgrade target.
 pub(crate) fn applied(context: &Context, shared: &Shared, request: &pb::InternalRaftRequest) {
     if request.cluster_version_set.is_some() || request.downgrade_info_set.is_some() {
-        let (version, downgrade) = (shared.published().cluster_version(), shared.downgrade());
+        let version = shared.published().cluster_version();
+        let downgrade = shared.downgrade();
         context.observe(Event::ClusterVersion { version, downgrade });
         shared.published().cluster_changed();
     }

@@ -112,7 +112,8 @@ fn parse(text: &str) -> Result<Vec<Rule>, RuleError> {
 
 /// Returns `None` for a line that is empty or a comment.
 fn rule(mut line: &str) -> Result<Option<Rule>, String> {
-    let (mut rule, mut is_empty) = (Rule::default(), true);
+    let mut rule = Rule::default();
+    let mut is_empty = true;
     while let Some((key, value)) = next_setting(&mut line)? {
         is_empty = false;
         let is_repeated = match key {
@@ -191,7 +192,8 @@ mod tests {
     #[test]
     fn a_file_may_have_comments_quotes_units_and_the_line_ends_of_any_system() {
         let text = "\u{feff}# Limits\r\n\r\n\tuser=\"Ann #1\" call=range bytes-per-second=2MiB # lists\r\naddress=::ffff:10.0.0.1 calls-per-second=0";
-        let (user, call) = (Some("Ann #1".into()), Some("Range"));
+        let user = Some("Ann #1".into());
+        let call = Some("Range");
         let first = Rule { user, call, bytes_per_second: Some(2 << 20), ..Rule::default() };
         let second = Rule { address: "10.0.0.1/32".parse().ok(), calls_per_second: Some(0), ..Rule::default() };
         assert_eq!(parse(text), Ok(vec![first, second]));

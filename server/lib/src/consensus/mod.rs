@@ -146,7 +146,8 @@ impl Consensus {
 
     /// Assigns the request an ID and a header, and encodes it.
     pub fn prepare(&self, caller: &Caller, mut request: pb::InternalRaftRequest) -> Prepared {
-        let (id, published) = (self.next_request_id(), self.shared.published());
+        let id = self.next_request_id();
+        let published = self.shared.published();
         // Authentication may be enabled before the entry is applied, and a client with a certificate has no login to
         // retry.
         let is_named = published.has_users() || matches!(caller, Caller::User(_, Proof::Certificate));
@@ -180,9 +181,11 @@ impl Consensus {
             self.context.metrics.limits.apply_backlog.reached.inc();
             return Err(RequestError::TooManyRequests);
         }
-        let (id, data) = (request.id, request.data.as_ref().ok_or(RequestError::RequestTooLarge)?);
+        let id = request.id;
+        let data = request.data.as_ref().ok_or(RequestError::RequestTooLarge)?;
         failpoint!(self.context, "propose.before");
-        let (first_leader, began) = (self.standing().leader, self.context.now());
+        let first_leader = self.standing().leader;
+        let began = self.context.now();
         let deadline = began + self.context.request_timeout();
         let mut awaited = self.await_until(id, deadline);
         let audit = self.context.audit.as_ref().zip(request.requester.as_deref());

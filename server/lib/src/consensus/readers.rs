@@ -109,7 +109,8 @@ mod tests {
 
     #[test]
     fn no_read_joins_a_group_that_the_driver_has_seen() {
-        let (newest, (readers, first)) = (Newest::default(), Readers::begin());
+        let newest = Newest::default();
+        let (readers, first) = Readers::begin();
         newest.set(&first);
         let second = newest.join().expect("it is open");
         assert_eq!(readers.close(), 2);

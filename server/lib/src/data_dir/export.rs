@@ -21,7 +21,8 @@ pub type OnWrite<'a> = &'a mut (dyn FnMut(u64) + Send);
 /// Completes an interrupted import or export. Returns the layout of the directory, or `None` if it already is etcd's.
 pub fn find<'a>(host: &'a dyn Host, data_dir: &Path) -> Result<Option<Layout<'a>>, String> {
     Layout::of(host, data_dir, None).finish()?;
-    let (fs, wal) = (host.fs(), data_dir.join(MEMBER).join(WAL_DIR));
+    let fs = host.fs();
+    let wal = data_dir.join(MEMBER).join(WAL_DIR);
     let is_separate = [LOCK_FILE, GUARD_FILE].iter().any(|name| fs.exists(&wal.join(name)));
     Ok(Some(Layout::of(host, data_dir, is_separate.then_some(wal.as_path()))).filter(|layout| !layout.is_etcds()))
 }
@@ -37,8 +38,10 @@ pub async fn run(layout: &Layout<'_>, export: &Export, on_write: OnWrite<'_>) ->
 }
 
 async fn stage(layout: &Layout<'_>, export: &Export, on_write: OnWrite<'_>) -> Result<u64, String> {
-    let (fs, staged) = (layout.fs(), Layout { member: layout.sibling(EXPORT), ..layout.clone() });
-    let (member, wal) = (&staged.member, staged.etcd_path(WAL_DIR));
+    let fs = layout.fs();
+    let staged = Layout { member: layout.sibling(EXPORT), ..layout.clone() };
+    let member = &staged.member;
+    let wal = staged.etcd_path(WAL_DIR);
     let failed = |error: io::Error| format!("cannot write {}: {error}", member.display());
     fs.remove_all(member).map_err(failed)?;
     [&member.join(SNAP_DIR), &wal].iter().try_for_each(|dir| fs.create_dir_all(dir)).map_err(failed)?;

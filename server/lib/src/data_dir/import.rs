@@ -40,7 +40,8 @@ pub struct Completed {
 impl<'a> Pending<'a> {
     /// Locks the data directory if it is etcd's. Also completes an import that a crash has interrupted.
     pub fn find(start: Start<'a>) -> Result<Option<Pending<'a>>, String> {
-        let (fs, layout) = (start.host.fs(), start.layout());
+        let fs = start.host.fs();
+        let layout = start.layout();
         mutant!(layout.mutants, ImportNotResumed, when !layout.is_etcds(), differs layout.has_sibling(IMPORT) =>
             return Ok(None));
         layout.finish()?;
@@ -69,7 +70,8 @@ impl<'a> Pending<'a> {
     }
 
     async fn replace(self) -> Result<Completed, String> {
-        let (config, prepared) = (self.start.config, prepared_at(&self.layout));
+        let config = self.start.config;
+        let prepared = prepared_at(&self.layout);
         let source = EtcdDirectory::read(config, &*self.files, prepared.unwrap_or(u64::MAX));
         let source = source.map_err(|why| not_imported(config, &why))?;
         let is_allowed = source.is_restored || self.start.import_etcd_data;

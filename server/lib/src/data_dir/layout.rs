@@ -83,7 +83,8 @@ impl<'a> Layout<'a> {
 
     /// Returns whether `member` holds etcd's files, or some of them.
     pub fn is_etcds(&self) -> bool {
-        let (fs, member) = (self.fs(), &self.member);
+        let fs = self.fs();
+        let member = &self.member;
         let has_wal = || fs.names(&member.join(WAL_DIR)).iter().any(|name| is_etcds(name));
         !fs.names(&member.join(SNAP_DIR)).is_empty() || has_wal() && !fs.exists(&member.join(CHECKPOINT_DIR))
     }
@@ -97,7 +98,8 @@ impl<'a> Layout<'a> {
 
     /// Fails if `member` cannot be exchanged. The test uses two empty directories inside `scratch`, which is beside it.
     pub fn check_exchange(&self, scratch: &Path) -> Result<(), String> {
-        let (fs, instead) = (self.fs(), "migrate with a snapshot file instead");
+        let fs = self.fs();
+        let instead = "migrate with a snapshot file instead";
         let device = |path: &Path| fs.target(path).map(|found| found.device);
         if fs.is_mount_point(&self.member) || device(&self.member) != device(scratch) {
             return Err(format!("{} is a mount point, so it cannot be replaced; {instead}", self.member.display()));
@@ -153,9 +155,12 @@ impl<'a> Layout<'a> {
 
     /// Moves the old files of a separate WAL directory into a subdirectory that is named like `kept`.
     fn retire_wal(&self, ours: &Path, kept: &Path, is_imported: bool) -> io::Result<()> {
-        let (fs, link, name) = (self.fs(), ours.join(WAL_DIR), kept.file_name().expect("it has a suffix"));
+        let fs = self.fs();
+        let link = ours.join(WAL_DIR);
+        let name = kept.file_name().expect("it has a suffix");
         let Ok(target) = fs.read_link(&link) else { return Ok(()) };
-        let (linked, marks) = (ours.join(&target), [LOCK_FILE, GUARD_FILE]);
+        let linked = ours.join(&target);
+        let marks = [LOCK_FILE, GUARD_FILE];
         if let Some(above) = target.parent().filter(|_| is_imported && target.ends_with(STAGED_WAL)) {
             let wal = ours.join(above);
             move_files(fs, &wal, &wal.join(name), is_etcds)?;

@@ -41,7 +41,8 @@ pub(super) fn prepared_at(layout: &Layout<'_>) -> Option<u64> {
 impl<'a> Staging<'a> {
     /// Locks the directory, and empties it unless `keep` is set.
     pub fn open(layout: &'a Layout<'a>, keep: bool) -> Result<Staging<'a>, String> {
-        let (fs, dir) = (layout.fs(), layout.sibling(IMPORT));
+        let fs = layout.fs();
+        let dir = layout.sibling(IMPORT);
         if let Some((wal, staged)) = layout.wal_dir.as_ref().zip(layout.staged_wal()) {
             if fs.names(wal).iter().any(|name| name.ends_with(".seg")) {
                 return Err(format!(
@@ -66,7 +67,9 @@ impl<'a> Staging<'a> {
     }
 
     fn set_up(&self, keep: bool) -> Result<(), String> {
-        let (fs, dir, wal) = (self.layout.fs(), &self.dir, self.layout.staged_wal());
+        let fs = self.layout.fs();
+        let dir = &self.dir;
+        let wal = self.layout.staged_wal();
         let failed = |error: io::Error| format!("cannot write {}: {error}", dir.display());
         fs.remove_all(&dir.join(PREPARED)).and_then(|()| fs.sync(dir)).map_err(failed)?;
         let others = fs.names(dir).into_iter().filter(|name| name != LOCK_FILE).map(|name| dir.join(name));
@@ -113,7 +116,8 @@ pub fn require_space(fs: &dyn FileSystem, path: &Path, user: &str, needed: u64) 
     let shown = path.display();
     let free = fs.free_bytes(path).map_err(|error| format!("{shown}: {error}"))?;
     if free < needed {
-        let (needed, free) = (size(needed), size(free));
+        let needed = size(needed);
+        let free = size(free);
         return Err(format!("{user} needs {needed} on the disk of {shown}, but only {free} are free; free up space"));
     }
     Ok(free)
@@ -126,8 +130,10 @@ pub async fn write_durably<T, E>(
     member: &Path,
     work: impl Future<Output = Result<T, E>>,
 ) -> io::Result<Result<T, E>> {
-    let (fs, end_writeback) = (host.fs(), host.write_back(member)?);
-    let (result, written) = (work.await, end_writeback());
+    let fs = host.fs();
+    let end_writeback = host.write_back(member)?;
+    let result = work.await;
+    let written = end_writeback();
     if result.is_ok() {
         written?;
         if fs.read_link(&member.join(WAL_DIR)).is_ok() {

@@ -45,8 +45,10 @@ impl<'a> Start<'a> {
 
     /// Fails, without changing anything, if the member must not start on a directory that is not etcd's.
     pub fn check(&self) -> Result<(), String> {
-        let (fs, config) = (self.host.fs(), self.config);
-        let (shown, dir) = (&config.data_dir, Path::new(&config.data_dir));
+        let fs = self.host.fs();
+        let config = self.config;
+        let shown = &config.data_dir;
+        let dir = Path::new(&config.data_dir);
         if fs.exists(&dir.join(RESTORING)) {
             return Err(format!(
                 "a restore into {shown} has not finished; wait for it, or empty the directory and restore again"
@@ -75,7 +77,8 @@ impl<'a> Start<'a> {
     }
 
     fn check_bootstrap(&self, dir: &Path) -> Result<(), String> {
-        let (shown, nearby) = (dir.display(), data_nearby(self.host.fs(), dir));
+        let shown = dir.display();
+        let nearby = data_nearby(self.host.fs(), dir);
         mutant!(self.config.mutants, BootstrapsBesideData, differs nearby.is_some() => return Ok(()));
         if let Some(advice) = nearby {
             return Err(format!("data directory {shown} was not used to bootstrap an empty cluster, because {advice}"));

@@ -195,7 +195,9 @@ pub(super) async fn write_delta(
     permit: &mut Option<PausePermit>,
 ) -> Result<Option<u64>, CheckpointError> {
     let mut newest = stored.lock_newest().await;
-    let (context, level, start) = (&stored.context, stored.storage().level(), start_of(stored, state));
+    let context = &stored.context;
+    let level = stored.storage().level();
+    let start = start_of(stored, state);
     let chain = stored.chain().filter(|chain| {
         *newest < start.index
             && level == state.cluster().level()
@@ -276,7 +278,8 @@ async fn seal(
     level: Release,
     permit: Option<PausePermit>,
 ) -> Result<(Sealed, LogStart), CheckpointError> {
-    let (context, start) = (&stored.context, start_of(stored, state));
+    let context = &stored.context;
+    let start = start_of(stored, state);
     assert!(*newest <= start.index, "a checkpoint must not replace a newer one");
     let sealing = async {
         let writer = create(&context.env.disk, context.ids, state, start, source).await?;
@@ -297,7 +300,8 @@ async fn measured(
 ) -> Result<Sealed, CheckpointError> {
     let began = context.now();
     let sealed = sealing.await;
-    let (metrics, took) = (&context.metrics, context.since(began).as_secs_f64());
+    let metrics = &context.metrics;
+    let took = context.since(began).as_secs_f64();
     [&metrics.checkpoint_duration, &metrics.snapshot_save_duration]
         .iter()
         .for_each(|histogram| histogram.observe(took));
@@ -358,7 +362,9 @@ async fn fill<'a>(
     running: Option<(&Context, Option<PausePermit>)>,
 ) -> Result<Sealed, CheckpointError> {
     let now = || running.as_ref().map_or(Duration::ZERO, |(context, _)| context.now());
-    let (mut encoded, mut cycle, mut began) = (Vec::new(), DutyCycle::new(DELAY_MAX), now());
+    let mut encoded = Vec::new();
+    let mut cycle = DutyCycle::new(DELAY_MAX);
+    let mut began = now();
     for (count, record) in records.enumerate() {
         encoded.clear();
         let kind = record.encode(&mut encoded);

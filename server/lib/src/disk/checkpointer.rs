@@ -127,7 +127,8 @@ impl Checkpointer {
     pub fn applied(&mut self, stored: &Arc<Checkpoints>, index: Index, bytes: u64) {
         self.bytes += bytes;
         let config = &stored.context.config;
-        let (behind, versions) = (index.0.saturating_sub(self.last.0), stored.shared.published().versions());
+        let behind = index.0.saturating_sub(self.last.0);
+        let versions = stored.shared.published().versions();
         let count = Count::of(behind, config.snapshot_count, versions);
         let was_deferred = self.is_deferred;
         self.is_deferred = count == Count::Enough && stored.context.now() < self.not_before;
@@ -167,7 +168,8 @@ impl Checkpointer {
         let (state, unused) = stored.shared.checkpoint_state();
         let must_be_full = was_rewritten || !unused.is_empty() || stored.context.space.room() != FreeSpace::Enough;
         let delta_segments = delta_log_bytes_max(config, factor).div_ceil(config.wal_segment_bytes.into());
-        let (stored, log) = (Arc::clone(stored), self.log.clone());
+        let stored = Arc::clone(stored);
+        let log = self.log.clone();
         self.running = Some(tokio::spawn(async move {
             if must_be_full || !take_delta(&stored, &state, delta_segments, &mut permit).await {
                 take(stored, log, state, unused, permit).await;

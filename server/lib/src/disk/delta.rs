@@ -97,7 +97,8 @@ pub(crate) async fn apply_all(
     mutants: Mutants,
     mut each: impl FnMut(&State, LogStart),
 ) -> Result<(), Skipped> {
-    let (base, may_be_stale) = (*start, may_have_stale_deltas(&**disk).await?);
+    let base = *start;
+    let may_be_stale = may_have_stale_deltas(&**disk).await?;
     mutant!(mutants, StaleDeltasUsed, when may_be_stale => let may_be_stale = false);
     if may_be_stale && !is_wal_corrupt(disk, identity, base).await {
         return Ok(());
@@ -143,7 +144,8 @@ async fn apply(
     base: LogStart,
     previous: LogStart,
 ) -> Result<Option<(State, LogStart)>, Skipped> {
-    let (index, mut rebuild) = (reader.header().start.index, Rebuild::after(store.clone()));
+    let index = reader.header().start.index;
+    let mut rebuild = Rebuild::after(store.clone());
     while let Some(block) = reader.next_block().await? {
         for (kind, record) in block.records() {
             match kind {
@@ -158,7 +160,8 @@ async fn apply(
             }
         }
     }
-    let (state, start) = (rebuild.finish()?, reader.header().start);
+    let state = rebuild.finish()?;
+    let start = reader.header().start;
     if state.store.applied() != (start.index.0, start.term.0) {
         return Err(Skipped::Inconsistent(format!(
             "the checkpoint at index {index} contains the state of another entry"

@@ -78,7 +78,8 @@ struct Collector<'a> {
 
 impl Collector<'_> {
     async fn run(mut self) {
-        let (stored, mut reclaimer) = (self.stored, Reclaimer::default());
+        let stored = self.stored;
+        let mut reclaimer = Reclaimer::default();
         loop {
             let speedup = if self.has_backlog { BACKLOG_SPEEDUP } else { 1 };
             tokio::select! {
@@ -112,7 +113,8 @@ impl Collector<'_> {
 
     /// Returns whether values were moved.
     async fn round(&mut self) -> bool {
-        let (stored, is_behind) = (self.stored, std::mem::take(&mut self.has_backlog));
+        let stored = self.stored;
+        let is_behind = std::mem::take(&mut self.has_backlog);
         mutant!(stored.context.config.mutants, CollectorSleepsOnGarbage => if self.backoff.skips(0, 1) { return false });
         mutant!(stored.context.config.mutants, NoCollection => return false);
         let Some(log) = self.log.upgrade() else { return false };
@@ -226,8 +228,12 @@ impl Round<'_> {
             return Ok(Found::Vain { garbage_bytes });
         }
         failpoint!(self.stored.context, "gc.before_move");
-        let (mut batch, mut batch_bytes, mut moved, mut bytes) = (Vec::new(), 0, 0, 0);
-        let (mut cycle, mut began) = (DutyCycle::new(DELAY_MAX), self.stored.context.now());
+        let mut batch = Vec::new();
+        let mut batch_bytes = 0;
+        let mut moved = 0;
+        let mut bytes = 0;
+        let mut cycle = DutyCycle::new(DELAY_MAX);
+        let mut began = self.stored.context.now();
         for (count, (row, from)) in values_of(&store).enumerate() {
             if victims.contains(&from.segment) {
                 batch_bytes += from.len as usize;
@@ -262,7 +268,8 @@ impl Round<'_> {
     async fn worthwhile(&self, store: &Store, candidates: BTreeMap<u32, u64>, left: u64, most: usize) -> BTreeSet<u32> {
         let mut live: BTreeMap<u32, LiveValues> =
             candidates.keys().map(|segment| (*segment, LiveValues::default())).collect();
-        let (mut cycle, mut began) = (DutyCycle::new(DELAY_MAX), self.stored.context.now());
+        let mut cycle = DutyCycle::new(DELAY_MAX);
+        let mut began = self.stored.context.now();
         for (count, (_, at)) in values_of(store).enumerate() {
             if let Some(live) = live.get_mut(&at.segment) {
                 live.count += 1;
@@ -294,7 +301,8 @@ impl Round<'_> {
 
     /// Appends the values to the WAL and updates the key index. Returns how many of them were still live.
     async fn relocate(&self, batch: Vec<Move>, batch_bytes: usize) -> Result<u64, Stuck> {
-        let (clock, reader) = (&self.stored.context.env.clock, self.stored.shared.values());
+        let clock = &self.stored.context.env.clock;
+        let reader = self.stored.shared.values();
         reader.read_ahead(batch.iter().map(|one| &one.from));
         let turn = self.pace.book(batch_bytes, BYTES_PER_SECOND, clock.monotonic());
         clock.sleep(turn.saturating_sub(clock.monotonic())).await;

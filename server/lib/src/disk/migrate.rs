@@ -85,7 +85,8 @@ async fn migrate_if_needed(stored: &Checkpoints) -> Result<(), CheckpointError> 
 async fn migrate(stored: &Checkpoints) -> Result<(), Refused> {
     let mut newest = stored.lock_newest().await;
     let state = stored.shared.drop_off_thread(stored.shared.state());
-    let (from, target) = (stored.storage().level(), state.cluster().level());
+    let from = stored.storage().level();
+    let target = state.cluster().level();
     // The newest checkpoint is ahead of the state if it belongs to a Raft snapshot that is not installed yet.
     if from == target || Index(state.store.applied().0) < *newest {
         return Ok(());

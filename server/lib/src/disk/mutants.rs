@@ -34,12 +34,14 @@ pub(crate) async fn defragment(stored: &Checkpoints) {
 
 async fn rewrite_newest(stored: &Checkpoints) -> Result<(), String> {
     let _newest = stored.lock_newest().await;
-    let (disk, ids) = (&stored.context.env.disk, stored.context.ids);
+    let disk = &stored.context.env.disk;
+    let ids = stored.context.ids;
     let identity = Identity { cluster_id: ids.cluster, member_id: ids.member };
     let found = evenkeel_storage::checkpoint::newest(&**disk, identity).await.map_err(|e| e.to_string())?;
     let Some(start) = found.reader.map(|reader| reader.header().start) else { return Ok(()) };
     let (mut state, _) = stored.shared.checkpoint_state();
-    let (index, term) = (start.index.0, start.term.0);
+    let index = start.index.0;
+    let term = start.term.0;
     if stored.context.config.mutants.bites(Mutant::DefragSkipsCi, || state.store.applied() != (index, term)) {
         state.store.misname(index, term);
         let level = stored.storage().level().max(state.cluster().level());

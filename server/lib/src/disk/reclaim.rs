@@ -53,7 +53,8 @@ impl Reclaimer {
     /// Asks for a checkpoint if a compaction has left many unused segments. Returns whether one is overdue, also
     /// because the last one did not fit: whoever has tried to write that may not try again.
     pub(super) fn is_overdue(&mut self, stored: &Checkpoints) -> bool {
-        let (config, now) = (&stored.context.config, stored.context.now());
+        let config = &stored.context.config;
+        let now = stored.context.now();
         if !stored.shared.is_swept() {
             return false;
         }

@@ -108,8 +108,11 @@ pub fn in_wal_order<'a>(
     clock: &'a dyn Clock,
     mutants: Mutants,
 ) -> impl Iterator<Item = Record<'a>> {
-    let (mut records, mut number, mut versions) = (of(state, level).fuse(), 0_u32, 0);
-    let (mut group, mut sorted) = (Vec::<(u32, ValueRef)>::new(), Vec::new().into_iter());
+    let mut records = of(state, level).fuse();
+    let mut number = 0_u32;
+    let mut versions = 0;
+    let mut group = Vec::<(u32, ValueRef)>::new();
+    let mut sorted = Vec::new().into_iter();
     std::iter::from_fn(move || {
         loop {
             if let Some((number, at)) = sorted.next() {

@@ -35,11 +35,13 @@ pub async fn resolve_to_same(env: &Env, one: &[String], other: &[String]) -> boo
     if same(one, other) {
         return true;
     }
-    let (one, other) = (canonical_all(one), canonical_all(other));
+    let one = canonical_all(one);
+    let other = canonical_all(other);
     if one.len() != other.len() {
         return false;
     }
-    let (one, other) = (resolve(env, &one).await, resolve(env, &other).await);
+    let one = resolve(env, &one).await;
+    let other = resolve(env, &other).await;
     one.iter().all(|a| other.iter().any(|b| meet(a, b))) && other.iter().all(|b| one.iter().any(|a| meet(a, b)))
 }
 
@@ -51,7 +53,8 @@ pub(crate) async fn resolve_to_overlap(env: &Env, one: &[String], other: &[Strin
     if overlap(one, other) {
         return true;
     }
-    let (one, other) = (resolve(env, one).await, resolve(env, other).await);
+    let one = resolve(env, one).await;
+    let other = resolve(env, other).await;
     one.iter().any(|a| other.iter().any(|b| meet(a, b)))
 }
 

@@ -75,7 +75,8 @@ pub fn block_in_place<A>(clock: &dyn Clock, takes_long: bool, work: impl FnOnce(
     if !takes_long {
         return work();
     }
-    let (mut work, mut done) = (Some(work), None);
+    let mut work = Some(work);
+    let mut done = None;
     clock.block_in_place(&mut || done = work.take().map(|work| work()));
     done.expect("the closure was called")
 }

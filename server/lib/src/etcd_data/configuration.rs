@@ -111,7 +111,8 @@ impl Replay<'_> {
     }
 
     fn after_file(&self, snap: &Snap) -> Result<Cluster, String> {
-        let (listed, raft) = (members::of_snapshot(snap)?, &snap.metadata.conf_state);
+        let listed = members::of_snapshot(snap)?;
+        let raft = &snap.metadata.conf_state;
         let member = |id: &u64, is_learner| {
             let info = listed.members.get(id).or(self.stored.members.get(id)).cloned().unwrap_or_default();
             (*id, MemberInfo { is_learner, ..info })

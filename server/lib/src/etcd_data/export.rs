@@ -61,7 +61,9 @@ pub async fn record_applied(disk: &dyn Disk, (index, term): (u64, u64)) -> io::R
 /// Calls [`record_applied`] after each change of the members, the users or the cluster version, so that a killed member
 /// can be exported too. An export can leave all other entries for etcd to commit. This never returns.
 pub async fn keep_recording_applied<T>(disk: &dyn Disk, shared: &Shared) -> T {
-    let (mut applied, published, mut recorded) = (shared.applied(), shared.published(), None);
+    let mut applied = shared.applied();
+    let published = shared.published();
+    let mut recorded = None;
     while applied.changed().await.is_ok() {
         let changes = Some((published.membership_version(), published.auth_mark(), published.cluster_version()));
         if std::mem::replace(&mut recorded, changes) != changes {
@@ -89,7 +91,8 @@ pub fn known_committed(directory: &Directory, applied: Option<Position>) -> u64 
     let configuration = directory.cluster().configuration;
     let is_alone = configuration.members().into_iter().eq([NodeId(directory.ids.member)]);
     let mut known = directory.checkpoint.start.index;
-    let (mut first_of_term, mut last_change) = (Position::default(), Index(0));
+    let mut first_of_term = Position::default();
+    let mut last_change = Index(0);
     for entry in entries() {
         let position = Position { index: entry.index, term: entry.term };
         first_of_term = if first_of_term.term == entry.term { first_of_term } else { position };
@@ -150,10 +153,13 @@ impl Export {
         let survey = usable_wal(directory)?;
         let values = ValueReader::new(survey.values(), &Store::new()).map_err(|error| error.to_string())?;
         let mut state = directory.checkpoint.state.clone();
-        let (mut start, mut exported) = ((state.store.applied(), state.cluster().clone()), state.clone());
-        let (mut translated, mut release) = (Vec::new(), state.cluster().level());
+        let mut start = (state.store.applied(), state.cluster().clone());
+        let mut exported = state.clone();
+        let mut translated = Vec::new();
+        let mut release = state.cluster().level();
         for (entry, place) in entries.iter().filter(|(entry, _)| directory.checkpoint.start.index < entry.index) {
-            let (index, term) = (entry.index.0, entry.term.0);
+            let index = entry.index.0;
+            let term = entry.term.0;
             if let Payload::Config(change) = &entry.payload {
                 if committed < index {
                     return Err(format!(
@@ -208,7 +214,8 @@ impl Export {
 
     /// Encodes the WAL up to its entries.
     pub fn wal_head(&self) -> Encoder {
-        let (((index, term), cluster), mut wal) = (&self.start, Encoder::new(self.ids));
+        let ((index, term), cluster) = &self.start;
+        let mut wal = Encoder::new(self.ids);
         let conf_state = Some(members::conf_state(cluster));
         wal.push(Record::SNAPSHOT, &SnapshotRecord { index: *index, term: *term, conf_state });
         wal
@@ -228,7 +235,8 @@ impl Export {
     async fn write_database(&self, output: &mut impl Output) -> Result<u64, String> {
         let mut exported = (schema::EXPORTED, origin::bucket(&self.state, self.ids.cluster, self.started.clone()));
         exported.1.extend(self.incarnation.clone());
-        let (mut pages, mut offset) = (Pages::new(&self.state, &self.values, Layout::default(), Some(exported)), 0);
+        let mut pages = Pages::new(&self.state, &self.values, Layout::default(), Some(exported));
+        let mut offset = 0;
         while let Some(bytes) = pages.next_pages().await.map_err(|error| error.to_string())? {
             offset += write(output, DATABASE, offset, &bytes)?;
         }

@@ -130,7 +130,9 @@ pub async fn import(
 
 /// A directory from etcdutl begins an incarnation, and an exported one continues the incarnation that it had.
 fn incarnation(config: &Config, source: &EtcdDirectory, state: &State) -> Record {
-    let (cluster, contents, hash) = (source.log.ids.cluster, &source.database.contents, state.data_hash());
+    let cluster = source.log.ids.cluster;
+    let contents = &source.database.contents;
+    let hash = state.data_hash();
     mutant!(config.mutants, RestoreOriginOmitsData, when source.is_restored => let hash = 0);
     if source.is_restored {
         return Record::restored(cluster, Some(hash), contents.incarnation().as_ref());
@@ -166,7 +168,8 @@ impl Base {
         };
         // The hash of an exported state includes its index. Only empty entries can follow it in the file.
         let applied = if let Origin::Exported(exported) = origin { (exported.index, exported.term) } else { position };
-        let (revisions, mut warnings) = ((contents.newest(), contents.compacted), contents.dropped_grants.clone());
+        let revisions = (contents.newest(), contents.compacted);
+        let mut warnings = contents.dropped_grants.clone();
         let store = load::index(&contents, versions, revisions, applied, &mut warnings).map_err(|why| invalid(&why))?;
         let mut state = State::new(store, members::of_database(&contents).map_err(|why| invalid(&why))?);
         state.bump = contents.bump;
@@ -189,7 +192,8 @@ impl Base {
 
     /// Opens a prepared directory.
     async fn open(config: &Config, source: &EtcdDirectory, disk: &Arc<dyn Disk>) -> Result<Base, String> {
-        let (log, options) = (&source.log, boot::options(config, source.log.ids));
+        let log = &source.log;
+        let options = boot::options(config, source.log.ids);
         let found = checkpoint::newest(disk, options.identity, Mutants::NONE).await?.ok_or("it is incomplete")?;
         let LogStart { index: Index(index), term: Term(term), .. } = found.start;
         if source.database.index < index {
@@ -243,14 +247,17 @@ impl CatchUp<'_> {
         base: &mut Base,
         is_prepared: bool,
     ) -> Result<(State, u32), ImportError> {
-        let (committed, last, hard_state) = (source.committed, source.log.last(), source.hard_state());
+        let committed = source.committed;
+        let last = source.log.last();
+        let hard_state = source.hard_state();
         mutant!(config.mutants, ImportDropsTail, differs committed < last => let last = committed);
         mutant!(config.mutants, ImportAppliesTail, differs committed < last => let committed = last);
         mutant!(config.mutants, ImportForgetsVote, differs hard_state.vote.is_some() =>
             let hard_state = HardState { vote: None, ..hard_state });
         let values = ValueReader::new(base.wal.values(), &Store::new()).map_err(unwritten)?;
         let mut catch_up = CatchUp { config, source, base, values, committed, checkpoint: None, is_prepared };
-        let (applied, start) = (catch_up.base.state.store.applied(), catch_up.log_start()?);
+        let applied = catch_up.base.state.store.applied();
+        let start = catch_up.log_start()?;
         catch_up.reached(applied.0)?;
         catch_up.write(applied.0 + 1..=start, false).await?;
         let segment = catch_up.base.wal.current_segment();
@@ -264,7 +271,8 @@ impl CatchUp<'_> {
     /// Chooses the entry after which the Raft log begins.
     fn log_start(&self) -> Result<u64, ImportError> {
         let EtcdDirectory { log, database, committed, cluster, .. } = self.source;
-        let (base, mut oldest) = (self.base.state.store.applied().0, log.first() - 1);
+        let base = self.base.state.store.applied().0;
+        let mut oldest = log.first() - 1;
         if log.term(oldest).is_none() && oldest != base {
             oldest += 1;
         }
@@ -274,7 +282,8 @@ impl CatchUp<'_> {
                 format!("etcd has not finished catching up with entries that Evenkeel wrote; {LET_ETCD_APPLY}")
             })?;
         }
-        let (mut start, mut bytes) = (*committed, 0);
+        let mut start = *committed;
+        let mut bytes = 0;
         while oldest < start && committed - start < self.config.snapshot_catchup_entries {
             bytes += log.bytes(start) as usize;
             let is_portable = match self.source.entry(start)? {
@@ -296,9 +305,12 @@ impl CatchUp<'_> {
 
     /// Writes entries, and applies those after the base. Unless `is_log`, only their payloads are stored, as values.
     async fn write(&mut self, indexes: std::ops::RangeInclusive<u64>, is_log: bool) -> Result<(), ImportError> {
-        let (mut indexes, batch_max) = (indexes.peekable(), load::batch_bytes(self.config.wal_segment_bytes) as u64);
+        let mut indexes = indexes.peekable();
+        let batch_max = load::batch_bytes(self.config.wal_segment_bytes) as u64;
         while indexes.peek().is_some() {
-            let (mut entries, mut requests, mut bytes) = (Vec::new(), Vec::new(), 0);
+            let mut entries = Vec::new();
+            let mut requests = Vec::new();
+            let mut bytes = 0;
             while let Some(index) = indexes.next_if(|_| bytes < batch_max) {
                 bytes += self.source.log.bytes(index);
                 let (entry, request) = self.translate(index)?;
@@ -316,7 +328,8 @@ impl CatchUp<'_> {
                 self.base.wal.commit(Batch { carries, ..Batch::default() }).await.map_err(unwritten)?.carry_places
             };
             for ((entry, request), place) in entries.iter().zip(requests).zip(places) {
-                let (state, index) = (&mut self.base.state, entry.index.0);
+                let state = &mut self.base.state;
+                let index = entry.index.0;
                 if index <= state.store.applied().0 {
                     continue;
                 }
@@ -359,7 +372,8 @@ impl CatchUp<'_> {
 
     /// Called when the state includes the entry `index`.
     fn reached(&mut self, index: u64) -> Result<(), ImportError> {
-        let (state, database) = (&mut self.base.state, &self.source.database);
+        let state = &mut self.base.state;
+        let database = &self.source.database;
         if self.is_prepared && index == database.index {
             let invalid = |fault| format!("the database file: {fault}");
             if let Some(what) = verify::difference(state, database).map_err(invalid)? {

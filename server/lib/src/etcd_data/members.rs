@@ -122,7 +122,8 @@ pub fn snapshot_file(cluster: &Cluster, (index, term): (u64, u64)) -> (String, V
     }
     let mut root = json!({"Path": "/", "Children": {"1": {"Path": "/1", "Children": Map::new()}}});
     for (path, value) in values {
-        let (mut node, mut prefix) = (&mut root, String::new());
+        let mut node = &mut root;
+        let mut prefix = String::new();
         for name in path.split('/') {
             prefix = format!("{prefix}/{name}");
             node = &mut node["Children"][name];
@@ -145,7 +146,8 @@ pub fn is_promotion(change: &ConfChange) -> bool {
 /// Applies a committed membership change, unless etcd rejects it. `may_learn` decides whether the limit on learners
 /// allows one more with this ID, given their current number.
 pub fn change(cluster: &mut Cluster, change: &ConfChange, may_learn: impl Fn(u64, usize) -> bool) {
-    let (id, context) = (change.member, serde_json::from_slice::<Value>(&change.context).unwrap_or_default());
+    let id = change.member;
+    let context = serde_json::from_slice::<Value>(&change.context).unwrap_or_default();
     let new = from_json(&context);
     let mut others = cluster.members.iter().filter(|(other, _)| **other != id).flat_map(|(_, info)| &info.peer_urls);
     let has_own_urls = others.all(|url| !new.peer_urls.contains(url));

@@ -52,7 +52,8 @@ pub fn at(log: &Log, contents: &Contents, mut index: u64) -> Result<Origin, Stri
 
 /// The extra bucket for `state`.
 pub fn bucket(state: &State, cluster: u64, started: Vec<u64>) -> Rows {
-    let ((index, term), users) = (state.store.applied(), state.auth().into_iter().flat_map(|auth| auth.users()));
+    let (index, term) = state.store.applied();
+    let users = state.auth().into_iter().flat_map(|auth| auth.users());
     let leases =
         state.store.lease_records().flat_map(|it| [it.id.0 as u64, it.remaining_seconds as u64, it.granted_at]);
     let compaction = state.cluster().compaction.map(|(at, hash)| vec![at as u64, (hash >> 64) as u64, hash as u64]);

@@ -36,7 +36,8 @@ impl Database {
         let contents = read::read_metadata(&*file).map_err(|fault| fault.to_string())?;
         let number =
             |name: &[u8]| Some(u64::from_be_bytes(contents.other.get(schema::META)?.get(name)?[..].try_into().ok()?));
-        let (index, term) = (number(schema::APPLIED_INDEX).unwrap_or(0), number(schema::APPLIED_TERM));
+        let index = number(schema::APPLIED_INDEX).unwrap_or(0);
+        let term = number(schema::APPLIED_TERM);
         Ok(Database { file, index, term: term.filter(|term| *term != 0), contents })
     }
 
@@ -47,7 +48,8 @@ impl Database {
 
     /// The index and the term of the file's last entry. Fails if `log` disagrees with the file or ends before it.
     pub(super) fn position(&self, log: &Log) -> Result<(u64, u64), String> {
-        let (index, last) = (self.index, log.last());
+        let index = self.index;
+        let last = log.last();
         match (log.term(index), self.term) {
             _ if last < index => Err(format!(
                 "the database file contains entry {index}, but the WAL ends at entry {last}; the WAL is truncated, or \
@@ -127,7 +129,8 @@ impl EtcdDirectory {
 
     /// The term and the vote. etcd writes entries before the term, so a torn write can leave the term behind.
     pub(super) fn hard_state(&self) -> HardState {
-        let (stored, last_term) = (self.log.hard_state, self.log.term(self.log.last()).unwrap_or(0));
+        let stored = self.log.hard_state;
+        let last_term = self.log.term(self.log.last()).unwrap_or(0);
         let vote = Some(NodeId(stored.vote)).filter(|_| stored.vote != 0 && last_term <= stored.term);
         HardState { term: Term(stored.term.max(last_term)), vote }
     }
@@ -138,7 +141,8 @@ impl EtcdDirectory {
     }
 
     fn check(&self, config: &Config) -> Result<(), String> {
-        let (own, contents) = (self.log.ids.member, &self.database.contents);
+        let own = self.log.ids.member;
+        let contents = &self.database.contents;
         let storage = contents.version.parse().unwrap_or(Release::V3_5.version());
         let newest = self.cluster.version.unwrap_or(Version::LOWEST).max(storage);
         if Release::NEWEST.version() < newest {

@@ -34,7 +34,8 @@ pub fn compare_with_live(backup: &Database, files: &dyn Files) -> Result<(), Str
     let differs = |Revision(revision)| format!("the snapshot differs from member/{DATABASE} at revision {revision}");
     let compacted = backup.contents.compacted.unwrap_or(Revision::NEVER_COMPACTED);
     // The keys whose last version so far is missing from the backup. A later version must explain its compaction.
-    let (mut start, mut missing) = (Vec::new(), BTreeMap::new());
+    let mut start = Vec::new();
+    let mut missing = BTreeMap::new();
     loop {
         let saved = chunk(&backup.file, &start)?;
         let attempt = || {
@@ -73,8 +74,10 @@ pub fn compare_with_live(backup: &Database, files: &dyn Files) -> Result<(), Str
 
 /// Returns what differs, if anything does.
 pub fn difference(state: &State, database: &Database) -> Result<Option<&'static str>, Fault> {
-    let (store, contents) = (&state.store, &database.contents);
-    let (revision, compacted) = (store.revision(), store.compacted());
+    let store = &state.store;
+    let contents = &database.contents;
+    let revision = store.revision();
+    let compacted = store.compacted();
     let first_from = |revision| Ok::<_, Fault>(read::versions_from(&*database.file, revision, 1)?.pop());
     let has_no_row = revision <= compacted.max(Revision::EMPTY_STORE);
     if first_from(Revision(revision.0 + 1))?.is_some() || !has_no_row && first_from(revision)?.is_none() {

@@ -148,8 +148,8 @@ impl Log {
 
     /// Reads bytes that lie within the file.
     fn bytes_at(&self, segment: usize, offset: u64, len: u64) -> Result<Bytes, String> {
-        let (Segment { name, file }, window) =
-            (&self.segments[segment], &mut *self.window.lock().expect("not poisoned"));
+        let Segment { name, file } = &self.segments[segment];
+        let window = &mut *self.window.lock().expect("not poisoned");
         if window.0 != segment || offset < window.1 || window.1 + (window.2.len() as u64) < offset + len {
             let read = file.read(offset, len.max(READ_BYTES).min(file.size() - offset) as usize);
             *window =
@@ -166,7 +166,8 @@ impl Log {
             return Ok(None);
         }
         let length = self.bytes_at(segment, offset, 8)?.get_u64_le();
-        let (len, padding) = (length & ((1 << 56) - 1), (length >> 63) * ((length >> 56) & 7));
+        let len = length & ((1 << 56) - 1);
+        let padding = (length >> 63) * ((length >> 56) & 7);
         Ok(Some((len, offset + 8 + len + padding)).filter(|(len, end)| *len <= FRAME_BYTES_MAX && *end <= size))
     }
 

@@ -52,7 +52,8 @@ impl Integrity {
         self.context.lifecycle.ready().await;
         let mut periodic = pin!(self.after(config.checks.every));
         let mut compaction = pin!(self.after(config.checks.after_compaction));
-        let (mut listens_at, mut compacted) = (self.context.now(), self.shared.view().compacted());
+        let mut listens_at = self.context.now();
+        let mut compacted = self.shared.view().compacted();
         loop {
             self.until_agreed(log).await;
             let doubted = async {
@@ -86,7 +87,8 @@ impl Integrity {
     async fn until_agreed(&self, log: &WeakLog) {
         // Use the count from the time of the comparison: the state may since have been replaced, but only in memory.
         let states = self.differed.borrow().states;
-        let (mut old, mut hold) = (None, None);
+        let mut old = None;
+        let mut hold = None;
         while self.context.damage.differs() {
             let state = self.shared.drop_off_thread(self.shared.state());
             if states == self.shared.recent_hashes().states() {
@@ -129,8 +131,10 @@ impl Integrity {
     /// Asks all other members for their hashes until the responses satisfy `enough`. Members that are far ahead
     /// remember only the hashes at milestones, so this may retry at a milestone.
     pub(super) async fn poll(&self, enough: impl Fn(&Poll) -> bool) -> Poll {
-        let (states, state) = (self.shared.recent_hashes().states(), self.shared.state());
-        let (index, hash) = (state.store.applied().0, state.data_hash());
+        let states = self.shared.recent_hashes().states();
+        let state = self.shared.state();
+        let index = state.store.applied().0;
+        let hash = state.data_hash();
         drop(state);
         let poll = self.poll_at(Moment { states, index }, hash, &enough).await;
         // A match from before the detected mismatch proves nothing.
@@ -144,7 +148,9 @@ impl Integrity {
     }
 
     async fn poll_at(&self, at: Moment, hash: u64, enough: impl Fn(&Poll) -> bool) -> Poll {
-        let (own, state, index) = (self.context.ids.member, self.shared.state(), at.index);
+        let own = self.context.ids.member;
+        let state = self.shared.state();
+        let index = at.index;
         let question = peer::Versions { compare: Some(peer::DataHash { index, hash }), ..Default::default() };
         let others = state.cluster().members.keys().copied().filter(|id| *id != own);
         let ask =
@@ -232,7 +238,8 @@ impl Integrity {
             self.differed.send_replace(poll.at);
             self.context.damage.set_differs(true);
             self.context.observe(Event::Distrusted { reason: DIFFERS_FROM_PEERS });
-            let (id, name) = (format!("{:x}", poll.own), &self.context.config.name);
+            let id = format!("{:x}", poll.own);
+            let name = &self.context.config.name;
             tracing::error!(
                 local_member_id = id,
                 name,

@@ -17,10 +17,13 @@ use crate::state::State;
 impl Integrity {
     /// Saves what the `old` state has and the current one lacks. Returns false if this must be retried.
     pub(super) async fn keep_differences(&self, old: &State) -> bool {
-        let (new, _hold, mut kept) = (self.shared.state(), self.shared.values().hold(), old.clone());
+        let new = self.shared.state();
+        let _hold = self.shared.values().hold();
+        let mut kept = old.clone();
         kept.store = block_in_place(&*self.context.env.clock, true, || differences(&old.store, &new.store));
         partial::drop_unreadable(&mut kept.store, self.shared.values()).await;
-        let (name, keys) = (format!("diverged-{}.db", old.store.applied().0), kept.store.key_count());
+        let name = format!("diverged-{}.db", old.store.applied().0);
+        let keys = kept.store.key_count();
         if keys == 0 && old.auth() == new.auth() {
             return true;
         }
@@ -41,7 +44,8 @@ impl Integrity {
     async fn save(&self, name: &str, state: &State) -> io::Result<()> {
         let disk = &self.context.env.disk;
         let mut snapshot = SnapshotFile::begin(state, self.shared.values()).await.map_err(io::Error::other)?;
-        let (file, mut offset) = (disk.open(name, OpenMode::Create).await?, 0);
+        let file = disk.open(name, OpenMode::Create).await?;
+        let mut offset = 0;
         file.set_len(0).await?;
         while let Some(bytes) = snapshot.next_bytes().await.map_err(io::Error::other)? {
             let len = bytes.len() as u64;

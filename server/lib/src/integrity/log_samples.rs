@@ -178,7 +178,8 @@ mod tests {
     fn logs_that_begin_a_term_at_different_indexes_conflict() {
         let log = |first: usize, last: usize| sampled(&[vec![2; first - 1], vec![3; last + 1 - first]].concat());
         for first in 2..12 {
-            let (own, leader) = (log(6, 20), log(first, 30));
+            let own = log(6, 20);
+            let leader = log(first, 30);
             let conflicts = leader.kept.iter().any(|theirs| own.all().any(|own| conflict(own, theirs)));
             assert_eq!(conflicts, first != 6, "the leader's term begins at {first}");
         }

@@ -149,7 +149,8 @@ impl Plan {
 /// The peer URLs of the members in the checkpoint, and of those that the readable entries of the WAL have added since.
 async fn stored_peer_urls(env: &Env, checkpoint: Option<(LogStart, Cluster)>) -> Vec<String> {
     let (segment, index) = checkpoint.as_ref().map_or((0, Index(0)), |(start, _)| (start.segment, start.index));
-    let (known, mut changes) = (checkpoint.map(|(_, cluster)| cluster).unwrap_or_default(), Vec::new());
+    let known = checkpoint.map(|(_, cluster)| cluster).unwrap_or_default();
+    let mut changes = Vec::new();
     if let Ok(mut dump) = Dump::open(env.disk.clone(), segment).await {
         while let Ok(Some((_, item))) = dump.next_item().await {
             if let Dumped::Entry(entry @ Entry { payload: Payload::Config(_), .. }) = item {

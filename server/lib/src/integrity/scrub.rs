@@ -47,7 +47,8 @@ impl Integrity {
 
     /// Reads all values at the scrub's rate limit.
     async fn scrub(&self) {
-        let (store, pace) = (self.shared.view(), RateLimiter::default());
+        let store = self.shared.view();
+        let pace = RateLimiter::default();
         let versions = store.version_count() as usize;
         let places =
             block_in_place(&*self.context.env.clock, thresholds::SCRUBBED_VERSIONS.get() < versions, move || {
@@ -56,7 +57,8 @@ impl Integrity {
                 places.sort_unstable_by_key(|place| (place.segment, place.offset));
                 places
             });
-        let (mut start, mut bytes) = (0, 0);
+        let mut start = 0;
+        let mut bytes = 0;
         for (end, place) in (1..).zip(&places) {
             bytes += PAGE_BYTES.max(place.len as usize);
             if thresholds::SCRUBBED_BYTES.get() <= bytes || end == places.len() {
@@ -70,10 +72,12 @@ impl Integrity {
 
     /// Reads the values of `segments` at full speed, and returns the first `most` unreadable ones with their errors.
     pub(super) async fn unreadable(&self, segments: &BTreeSet<u32>, most: usize) -> Vec<(Move, ValueError)> {
-        let (store, mut found) = (self.shared.drop_off_thread(self.shared.view()), Vec::new());
+        let store = self.shared.drop_off_thread(self.shared.view());
+        let mut found = Vec::new();
         let mut values = values_of(&store).peekable();
         while values.peek().is_some() {
-            let (mut batch, mut bytes) = (Vec::new(), 0);
+            let mut batch = Vec::new();
+            let mut bytes = 0;
             for (row, from) in values.by_ref().take(thresholds::SCRUBBED_VERSIONS.get()) {
                 if segments.contains(&from.segment) {
                     bytes += PAGE_BYTES.max(from.len as usize);

@@ -35,18 +35,22 @@ impl Integrity {
     /// Returns true if the state was replaced. This requires a leader that `poll` found to be healthy.
     pub(super) async fn replace_state(&self, poll: &Poll) -> bool {
         let Ok(mut fetches) = self.fetches.try_lock() else { return false };
-        let (config, damage) = (&self.context.config, &self.context.damage);
+        let config = &self.context.config;
+        let damage = &self.context.damage;
         let may = config.checks.repair && fetches.whole < STATES_MAX && self.context.space.room() == FreeSpace::Enough;
         let Some(leader) = self.consensus.standing().leader.filter(|leader| may && poll.is_healthy(leader.0)) else {
             return false;
         };
-        let (before, (reply, paused)) = (self.shared.recent_hashes().states(), oneshot::channel());
+        let before = self.shared.recent_hashes().states();
+        let (reply, paused) = oneshot::channel();
         let _ = self.consensus.inputs().send(Input::BeginRepair(reply)).await;
         let Ok(Index(index)) = paused.await else { return false };
         tracing::warn!(%leader, index, "requesting a Raft snapshot from the leader to repair this member");
-        let (is_done, mut unanswered) = (|| before != self.shared.recent_hashes().states(), 0);
+        let is_done = || before != self.shared.recent_hashes().states();
+        let mut unanswered = 0;
         let timeout = self.context.request_timeout() * (1 << fetches.stalled.min(DOUBLINGS_MAX));
-        let (mut farthest, mut moved) = (0, self.context.now());
+        let mut farthest = 0;
+        let mut moved = self.context.now();
         damage.take_state_bytes();
         while !is_done() && unanswered < UNANSWERED_MAX && self.consensus.standing().leader == Some(leader) {
             let bytes = damage.take_state_bytes();

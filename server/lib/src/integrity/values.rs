@@ -45,8 +45,11 @@ impl Integrity {
     }
 
     async fn repair_unreadable_values(&self, log: &WeakLog) {
-        let (damage, config) = (&self.context.damage, &self.context.config);
-        let (most, began, mut failed) = (config.limits.mended_values, self.context.now(), 0);
+        let damage = &self.context.damage;
+        let config = &self.context.config;
+        let most = config.limits.mended_values;
+        let began = self.context.now();
+        let mut failed = 0;
         loop {
             // A value that is still unreadable marks its segment as suspect again for the next round.
             let lost = self.unreadable(&self.shared.values().take_suspects(), most.max(1)).await;
@@ -122,7 +125,9 @@ impl Integrity {
                 else {
                     break;
                 };
-                let (mut given, mut moves, mut values) = (given.values.into_iter(), Vec::new(), Vec::new());
+                let mut given = given.values.into_iter();
+                let mut moves = Vec::new();
+                let mut values = Vec::new();
                 for one in open.drain(..count) {
                     match given
                         .next()

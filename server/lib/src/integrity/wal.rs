@@ -79,6 +79,7 @@ fn lost_end(survey: &Survey, checkpoint: &Loaded, has_other_voters: bool) -> Opt
         return Some(at_end("the WAL ends here, before the checkpoint, so it is probably an outdated copy".to_owned()));
     }
     let missing = survey.missing_entries().filter(|missing| missing.is_certain && !has_other_voters)?;
-    let (first, last) = (survey.last().index.next(), missing.last.index);
+    let first = survey.last().index.next();
+    let last = missing.last.index;
     Some(at_end(format!("entries {first} to {last} were lost to corruption, and no other member has sent them again")))
 }

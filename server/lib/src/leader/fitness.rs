@@ -62,7 +62,8 @@ async fn carries_large_requests(context: &Context, rpcs: &PeerRpcs, peer: u64) -
 /// A lost request counts with the request timeout, as it does in the leader's own measurement.
 async fn mean_round_trip(context: &Context, rpcs: &PeerRpcs, peer: u64) -> Option<RoundTrip> {
     let round_trip = async |timeout| {
-        let (sent, question) = (context.now(), Question::Versions(Default::default()));
+        let sent = context.now();
+        let question = Question::Versions(Default::default());
         rpcs.ask_within(context, NodeId(peer), question, timeout).await.map(|_| context.since(sent))
     };
     let (first, _) = select_ok([(); SERIES].map(|()| Box::pin(round_trip(delay_max(context))))).await.ok()?;

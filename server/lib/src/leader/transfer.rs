@@ -106,7 +106,8 @@ impl LeaderTransfer {
             });
         };
         failpoint!(self.context, "transfer.begun");
-        let (own, since) = (NodeId(self.context.ids.member), self.context.now());
+        let own = NodeId(self.context.ids.member);
+        let since = self.context.now();
         tracing::info!(
             local_member_id = %own,
             current_leader_member_id = %own,

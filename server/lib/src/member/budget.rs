@@ -190,7 +190,8 @@ impl Budget {
 
     /// The budget for the clients of a member.
     pub(crate) fn for_clients(capacity: &Capacity, metrics: LimitMetrics) -> Arc<Budget> {
-        let (limit, default) = (capacity.bytes_in_flight, Capacity::DEFAULT.bytes_in_flight);
+        let limit = capacity.bytes_in_flight;
+        let default = Capacity::DEFAULT.bytes_in_flight;
         match limit < default {
             true => Budget::new(limit, Some(metrics)),
             // Only the limits on their number bound watchers and streams.
@@ -276,8 +277,8 @@ impl Budget {
 
     /// The bytes of which the other pools are fractions.
     fn pool_base(&self) -> usize {
-        let (bytes, charged) =
-            (self.request_bytes(), self.used.load(Relaxed).saturating_sub(self.reserved.load(Relaxed)));
+        let bytes = self.request_bytes();
+        let charged = self.used.load(Relaxed).saturating_sub(self.reserved.load(Relaxed));
         let rest = bytes.saturating_sub(charged + self.backup_bytes());
         (rest / POOLS_FRACTION.0 * POOLS_FRACTION.1).clamp(bytes / SHRINK_MAX, bytes)
     }
@@ -307,7 +308,8 @@ impl Budget {
     /// ones, and the newest first.
     pub(crate) fn let_new_calls_pass(&self, pool: Pool) {
         let mut queue = self.queue(pool);
-        let (size, first_deferred) = (queue.shared.size, deferred((0, u64::MAX)));
+        let size = queue.shared.size;
+        let first_deferred = deferred((0, u64::MAX));
         let mut waiting = queue.waiting.iter().flat_map(|class| class.range(..first_deferred));
         if waiting.try_fold(LONG_QUEUE_FILLS * size, |room, (_, it)| room.checked_sub(size.min(it.bytes))).is_some() {
             return;
@@ -346,7 +348,8 @@ impl Budget {
     /// Returns the resources of the budget. Its limit is not exact: a reservation that is larger than its pool or
     /// spare part runs alone, and each connection has a minimum share.
     pub(super) fn usage(&self) -> [Usage; 6] {
-        let (mut reserved, mut waiting) = (0, 0);
+        let mut reserved = 0;
+        let mut waiting = 0;
         for pool in &self.pools {
             let queue = pool.lock().expect("not poisoned");
             reserved += queue.shared.used + queue.spare.iter().map(|spare| spare.used).sum::<usize>();
@@ -437,7 +440,8 @@ impl Account {
     /// Reserves bytes if that is possible without waiting. Small responses within the connection's fair share never
     /// wait.
     pub fn try_reserve(self: &Arc<Account>, pool: Pool, bytes: usize) -> Option<Reservation> {
-        let (mut queue, claimed) = (self.budget.queue(pool), self.claimed[pool as usize].load(Relaxed));
+        let mut queue = self.budget.queue(pool);
+        let claimed = self.claimed[pool as usize].load(Relaxed);
         let is_modest = pool == Pool::Small && (claimed == 0 || claimed + bytes <= self.budget.fair_share());
         let class = class_of(bytes);
         let spare = if is_modest || !queue.has_waiters() && queue.shared.fits(bytes) {
@@ -543,7 +547,8 @@ impl std::fmt::Debug for Reservation {
 
 impl Claim {
     fn resize(&mut self, bytes: usize) {
-        let (budget, before) = (&self.account.budget, std::mem::replace(&mut self.bytes, bytes));
+        let budget = &self.account.budget;
+        let before = std::mem::replace(&mut self.bytes, bytes);
         self.account.counter(self.pool).fetch_add(bytes.wrapping_sub(before), Relaxed);
         let Some(pool) = self.pool else { return budget.adjust(before, bytes) };
         let mut queue = budget.queue(pool);

@@ -256,7 +256,8 @@ fn differ(one: &LinkReport, other: &LinkReport) -> bool {
 /// Returns the shortest route to each member that does not hear `from` directly, if there is one. Only members for
 /// which `may_relay` is true are used as relays.
 pub fn routes_from(from: NodeId, heard: &Heard, may_relay: impl Fn(NodeId) -> bool) -> Routes {
-    let (mut found, mut frontier) = (Routes::new(), vec![(from, Vec::new())]);
+    let mut found = Routes::new();
+    let mut frontier = vec![(from, Vec::new())];
     for _ in 0..=RELAYS_MAX {
         for (last, relays) in std::mem::take(&mut frontier) {
             for (next, _) in heard.iter().filter(|(next, senders)| **next != from && senders.contains(&last)) {

@@ -320,7 +320,8 @@ impl Metrics {
         for (name, stage, on) in &config.feature_gates {
             metrics.features.with_label_values(&[name, stage]).set(i64::from(*on));
         }
-        let (limits, capacity) = (&metrics.limits, config.capacity);
+        let limits = &metrics.limits;
+        let capacity = config.capacity;
         limits.watchers.set(capacity.watchers);
         limits.watchers_per_stream.set(capacity.watchers_per_stream);
         limits.watch_streams.set(capacity.watch_streams);

@@ -111,7 +111,8 @@ impl PeerMetrics {
     /// The metrics for traffic from `local` to `remote`.
     pub fn out(&self, local: u64, remote: u64) -> PeerOut {
         self.inbound(remote); // Creates the inbound series at zero.
-        let (local, remote) = (format!("{local:x}"), self.name(remote));
+        let local = format!("{local:x}");
+        let remote = self.name(remote);
         PeerOut {
             sent_bytes: self.sent_bytes.with_label_values(&[&remote]),
             failures: self.sent_failures.with_label_values(&[&remote]),
@@ -151,7 +152,8 @@ mod tests {
 
     #[test]
     fn strangers_without_end_share_one_series() {
-        let (metrics, peers) = (Metrics::new(), PeerMetrics::new());
+        let metrics = Metrics::new();
+        let peers = PeerMetrics::new();
         peers.register_metrics(&metrics);
         (1..=NAMED_MAX as u64 + 100).for_each(|id| peers.inbound(id).received_bytes.inc());
         peers.inbound(1).received_bytes.inc();

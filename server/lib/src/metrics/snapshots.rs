@@ -17,7 +17,8 @@ pub struct Snapshots {
 
 impl Snapshots {
     pub(super) fn new(make: &Maker<'_>, prefix: &str, what: &str, label: &str) -> Snapshots {
-        let (name, help) = (|end| format!("{prefix}_{end}"), |end| format!("{what}: {end}."));
+        let name = |end| format!("{prefix}_{end}");
+        let help = |end| format!("{what}: {end}.");
         Snapshots {
             whole: make.counters(&name("success"), &help("the number that have completed"), &[label]),
             failed: make.counters(&name("failures"), &help("the number that have failed"), &[label]),
@@ -65,7 +66,8 @@ impl SnapshotTransfer {
 
 impl Drop for SnapshotTransfer {
     fn drop(&mut self) {
-        let (Snapshots { whole, failed, in_flight, duration }, peer) = (&self.families, &[&self.peer]);
+        let Snapshots { whole, failed, in_flight, duration } = &self.families;
+        let peer = &[&self.peer];
         in_flight.with_label_values(peer).dec();
         let Some(ended) = self.ended else { return failed.with_label_values(peer).inc() };
         whole.with_label_values(peer).inc();

@@ -58,7 +58,8 @@ fn a_call_that_is_dropped_was_cancelled() {
 
 #[test]
 fn members_in_one_process_count_apart() {
-    let (one, two) = (Metrics::new(), Metrics::new());
+    let one = Metrics::new();
+    let two = Metrics::new();
     one.wal_synced(Duration::from_millis(3), 100);
     assert_eq!((one.wal_bytes.get(), two.wal_bytes.get()), (100.0, 0.0));
     assert_eq!((one.wal_fsync.get_sample_count(), two.wal_fsync.get_sample_count()), (1, 0));

@@ -110,7 +110,8 @@ impl Directory {
                 }
                 Some(loss) => report.found(Verdict::Degraded, without_advice(&loss.error())),
                 None if survey.has_partial_batch() => {
-                    let (file, offset) = (segment_path(survey.end().0), survey.end().1);
+                    let file = segment_path(survey.end().0);
+                    let offset = survey.end().1;
                     report.found(Verdict::Intact, format!("{file}: the last write, at offset {offset}, is torn"));
                 }
                 None => {}
@@ -136,7 +137,8 @@ impl Directory {
         }
         if Verdict::Degraded <= report.verdict {
             let salvage = self.salvage().await?;
-            let (first, last) = (salvage.last().index.next().0, salvage.highest().0);
+            let first = salvage.last().index.next().0;
+            let last = salvage.highest().0;
             report.lost_entries = (first <= last).then_some((first, last));
             report.lost_auth_changes = auth_changes(&salvage);
         }
@@ -147,7 +149,9 @@ impl Directory {
     async fn check_values(&self, report: &mut Report, progress: &mut impl FnMut(&dyn Fn() -> String)) {
         let mut values = values_of(&self.checkpoint.state.store).peekable();
         while values.peek().is_some() {
-            let (mut group, mut count, mut bytes) = (BTreeMap::<u32, Vec<_>>::new(), 0, 0);
+            let mut group = BTreeMap::<u32, Vec<_>>::new();
+            let mut count = 0;
+            let mut bytes = 0;
             while let Some((row, at)) =
                 values.next_if(|_| count < thresholds::CHECKED_VALUES.get() && bytes < GROUP_BYTES)
             {

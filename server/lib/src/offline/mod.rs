@@ -131,7 +131,8 @@ impl Directory {
     }
 
     async fn try_replay(&self) -> Result<Result<State, ReplayError>, String> {
-        let (survey, mut state) = (self.wal.as_ref().map_err(ToString::to_string)?, self.checkpoint.state.clone());
+        let survey = self.wal.as_ref().map_err(ToString::to_string)?;
+        let mut state = self.checkpoint.state.clone();
         let values = ValueReader::new(survey.values(), &Store::new()).map_err(|error| error.to_string())?;
         // Insert the final members first, so that the entries in which they publish their names can be applied.
         state.change_cluster(|cluster| cluster.members = self.cluster().members);
@@ -140,8 +141,8 @@ impl Directory {
 
     /// Computes `HashKV` of the checkpoint up to `revision`, as a member would whose compact revision is `compacted`.
     pub async fn hash_kv(&self, revision: i64, compacted: i64) -> Result<u32, String> {
-        let (survey, mut store) =
-            (self.wal.as_ref().map_err(ToString::to_string)?, self.checkpoint.state.store.clone());
+        let survey = self.wal.as_ref().map_err(ToString::to_string)?;
+        let mut store = self.checkpoint.state.store.clone();
         let (index, term) = store.applied();
         let Ok(_) = store.apply(index + 1, term, &Command::Compact { revision: Revision(compacted) }, &NoValues);
         let values = ValueReader::new(survey.values(), &Store::new()).map_err(|error| error.to_string())?;

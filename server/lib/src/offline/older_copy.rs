@@ -72,7 +72,8 @@ impl OlderCopy {
     async fn confirm(view: Arc<Without>, copy: &Directory, directory: &Directory) -> Option<OlderCopy> {
         // Values of the newer checkpoint may still exist beyond a gap in the WAL, and must then be kept.
         let wal = copy.wal.as_ref().ok().filter(|wal| wal.loss().is_none() && !wal.is_superseded())?;
-        let (last, highest) = (wal.last(), directory.checkpoint.start.index);
+        let last = wal.last();
+        let highest = directory.checkpoint.start.index;
         if copy.ids != directory.ids
             || highest <= last.index
             || may_be_crash(copy, wal, directory).await
@@ -171,7 +172,9 @@ struct Without {
 
 impl Disk for Without {
     fn list(&self, dir: &str) -> Pending<Vec<String>> {
-        let (names, hidden, dir) = (self.disk.list(dir), self.hidden.clone(), dir.to_owned());
+        let names = self.disk.list(dir);
+        let hidden = self.hidden.clone();
+        let dir = dir.to_owned();
         let is_shown = move |name: &String| !hidden.contains(&format!("{dir}/{name}"));
         Box::pin(async move { Ok(names.await?.into_iter().filter(is_shown).collect()) })
     }

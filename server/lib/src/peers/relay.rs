@@ -135,7 +135,8 @@ impl Prober {
     ) -> Vec<Input> {
         let Some(mut links) = context.links() else { return Vec::new() };
         let follower_term = matches!(raft.role, Role::Follower | Role::PreCandidate).then_some(raft.term);
-        let (has_new_members, probes) = (links.set_members(members), links.tick(follower_term));
+        let has_new_members = links.set_members(members);
+        let probes = links.tick(follower_term);
         let lost_leader = raft.leader.filter(|leader| links.has_stepped_down(*leader, raft.term));
         let mut inputs = Vec::from_iter(lost_leader.map(|peer| Input::Suspect { peer }));
         if has_new_members || self.routes != *links.routes() {
@@ -171,7 +172,8 @@ impl Prober {
             }
         }
         for (peer, relays) in &self.routes {
-            let (since, now) = (self.unlogged_since.entry(*peer), context.now());
+            let since = self.unlogged_since.entry(*peer);
+            let now = context.now();
             if since.or_insert(Some(now)).take_if(|since| *since + context.config.election_timeout <= now).is_some() {
                 tracing::warn!(
                     local_member_id = %NodeId(context.ids.member),
@@ -213,7 +215,8 @@ mod tests {
             };
             Context::new(Ids { cluster: 7, member: 2 }, crate::member::incarnation::Record::unknown(7), config, env)
         };
-        let (on, off) = (context(true), context(false));
+        let on = context(true);
+        let off = context(false);
         on.links().unwrap().set_members([1, 2, 3].map(NodeId).into_iter());
         let relayed = |route: [u64; 3], kind| pb::Relayed { route: route.into(), kind, envelope: "inner".into() };
         assert!(received(&on, NodeId(9), relayed([9, 2, 3], 0)).unwrap_err().contains("not a member"));

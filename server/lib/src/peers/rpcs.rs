@@ -222,8 +222,10 @@ mod tests {
 
     #[test]
     fn only_who_was_asked_in_this_life_answers() {
-        let (peer_rpcs, earlier) = (PeerRpcs::seeded(1), PeerRpcs::seeded(2));
-        let (id, before) = (peer_rpcs.next.load(Ordering::Relaxed), earlier.next.load(Ordering::Relaxed));
+        let peer_rpcs = PeerRpcs::seeded(1);
+        let earlier = PeerRpcs::seeded(2);
+        let id = peer_rpcs.next.load(Ordering::Relaxed);
+        let before = earlier.next.load(Ordering::Relaxed);
         assert!(id.abs_diff(before) >= crate::config::limits::Limits::DEFAULT.open_asks as u64);
         let (reply, mut answer) = oneshot::channel();
         peer_rpcs.open.lock().unwrap().insert(id, (NodeId(2), reply));

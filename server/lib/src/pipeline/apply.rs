@@ -170,7 +170,8 @@ impl Applier {
         let shared = self.shared.clone();
         let mut memory = Memory::new(shared.values(), Purpose::Apply);
         let mut answers = Vec::new();
-        let (mut entries, mut fetched) = (entries.into_iter(), 0_usize);
+        let mut entries = entries.into_iter();
+        let mut fetched = 0_usize;
         loop {
             fetched = fetched.checked_sub(1).unwrap_or_else(|| ahead::fetch_keys(&shared, entries.as_slice()) - 1);
             let Some(entry) = entries.next() else { break };
@@ -281,7 +282,8 @@ impl Applier {
 
     /// Decodes an entry. An error means that this member cannot apply it and must stop.
     fn read(&self, arrived: &mut Arrived, payload: &Bytes, place: ValueLocation) -> Result<(), String> {
-        let (index, request) = (arrived.index, &mut arrived.request);
+        let index = arrived.index;
+        let request = &mut arrived.request;
         format::read(payload.clone(), request).map_err(|unreadable| match unreadable {
             Unreadable::Malformed(error) => format!("entry {index} cannot be decoded: {error}"),
             Unreadable::Later(reason) => reason,

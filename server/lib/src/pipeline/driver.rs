@@ -359,10 +359,8 @@ impl Driver {
                 self.raft.step(RaftInput::SnapshotDone { peer });
             }
             Input::SnapshotArrived(received) => {
-                let (from, message) = (
-                    received.from,
-                    Message { term: received.term, body: Body::Snapshot { meta: received.meta.clone() } },
-                );
+                let from = received.from;
+                let message = Message { term: received.term, body: Body::Snapshot { meta: received.meta.clone() } };
                 // Keep earlier snapshots too: the core may have accepted one whose write it has not issued yet.
                 self.received.push(received);
                 self.raft.step(RaftInput::Message { from, message });

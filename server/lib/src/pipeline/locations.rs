@@ -124,7 +124,8 @@ mod tests {
 
     #[test]
     fn an_entry_replaces_those_from_its_index_on() {
-        let (places, place) = (PayloadLocations::default(), |offset| ValueLocation { segment: 1, offset, len: 1 });
+        let places = PayloadLocations::default();
+        let place = |offset| ValueLocation { segment: 1, offset, len: 1 };
         places.put([1, 2, 3, 4, 3].map(Index).into_iter(), &[10, 20, 30, 40, 50].map(place));
         places.forget_upto(Index(1));
         assert_eq!(

@@ -123,7 +123,8 @@ impl Pipeline {
         resources::track_queues(parts.context, &to_driver, &log, &apply);
         let log = Log::new(log);
         let weak_log = log.downgrade();
-        let (places, applied) = (Arc::new(PayloadLocations::default()), parts.shared.applied_index());
+        let places = Arc::new(PayloadLocations::default());
+        let applied = parts.shared.applied_index();
         places.restore(found.into_iter().filter(|(index, _)| applied < *index));
         places.set_evicted(evicted.iter().copied().filter(|(index, _)| applied < *index));
         parts.context.resources.track(&places, |places| [Usage::of("payload_locations", places.count())]);

@@ -63,7 +63,8 @@ impl Parking {
 
     /// Removes and returns the oldest requests, up to and including the first one that exceeds `bytes` in total.
     pub fn take(&mut self, bytes: usize) -> Vec<(Data, Parked)> {
-        let (mut taken, before) = (Vec::new(), self.bytes);
+        let mut taken = Vec::new();
+        let before = self.bytes;
         while let Some(waiting) = self.parked.pop_front_if(|_| before - self.bytes <= bytes) {
             self.bytes -= waiting.data.len();
             taken.push((waiting.data, waiting.whose));
@@ -97,7 +98,8 @@ mod tests {
 
     #[test]
     fn waiting_requests_are_bounded_in_bytes_and_return_them() {
-        let (mut parking, now) = (Parking::new(Limits { items: 9, bytes: 100 }), Duration::ZERO);
+        let mut parking = Parking::new(Limits { items: 9, bytes: 100 });
+        let now = Duration::ZERO;
         assert!(parking.park(request(101), own(1), now), "one always fits");
         assert!(!parking.park(request(1), own(2), now));
         assert_eq!(parking.expire(Duration::from_secs(9), Duration::from_secs(7)), [1]);

@@ -142,7 +142,8 @@ mod tests {
 
     #[test]
     fn a_late_response_confirms_exactly_the_reads_before_its_request() {
-        let (mut reads, second) = (Reads::starting_at(0, 9), Duration::from_secs(1));
+        let mut reads = Reads::starting_at(0, 9);
+        let second = Duration::from_secs(1);
         let [early, late] = [(); 2].map(|()| Readers::begin());
         reads.add(early.0, false, Duration::ZERO);
         let first = reads.next_batch(Duration::ZERO).unwrap();

@@ -17,7 +17,8 @@ pub(super) fn track_queues(
     log: &mpsc::Sender<LogWork>,
     apply: &mpsc::Sender<ApplyWork>,
 ) {
-    let (limits, inbox) = (context.config.limits, inbox.clone());
+    let limits = context.config.limits;
+    let inbox = inbox.clone();
     let message_bytes =
         limits.append_bytes.max(PIECE_BYTES_MAX) + context.config.max_request_bytes + REQUEST_OVERHEAD_BYTES;
     context.resources.add(move |all| {

@@ -57,7 +57,8 @@ impl Reply {
 
 /// Handles a plain HTTP request, that is, one that is not gRPC.
 pub async fn plain(request: Request<()>, inspect: Option<&dyn Inspect>, surface: Surface) -> Response<String> {
-    let (method, uri) = (request.method(), request.uri());
+    let method = request.method();
+    let uri = request.uri();
     let reply = respond(inspect, surface, method.as_str(), uri.path(), uri.query()).await;
     let length = reply.body.len();
     let mut response = Response::new(if method == Method::HEAD { String::new() } else { reply.body });

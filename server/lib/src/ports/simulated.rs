@@ -52,7 +52,8 @@ impl Listeners {
         let [calls, mut pages] = [services.clone(), services].map(client_listener);
         pages.router = None;
         pages.pages = Some(Arc::new(web));
-        let (stop, mut ports) = (watch::Sender::new(false), Vec::new());
+        let stop = watch::Sender::new(false);
+        let mut ports = Vec::new();
         for (urls, protocol, listener) in
             [(self.clients, Protocol::Http2, Arc::new(calls)), (self.http, Protocol::Http1, Arc::new(pages))]
         {
@@ -65,7 +66,8 @@ impl Listeners {
             }
         }
         let serve = |(Accepted { io, name }, (protocol, listener))| {
-            let (mut known, stop) = (Extensions::new(), stop.subscribe());
+            let mut known = Extensions::new();
+            let stop = stop.subscribe();
             known.insert(Origin { address: None, name });
             known.insert(Transport::Clear);
             tokio::spawn(async move {

@@ -102,7 +102,8 @@ impl Router for Traced {
         }
         let attributes = [("rpc.system", "grpc"), ("rpc.service", service), ("rpc.method", method)];
         span.set_attributes(attributes.map(|(key, value)| KeyValue::new(key, value.to_owned())));
-        let (tracer, method) = (self.tracer.clone(), name.rsplit('.').next().unwrap_or_default().to_owned());
+        let tracer = self.tracer.clone();
+        let method = name.rsplit('.').next().unwrap_or_default().to_owned();
         let parent = Context::new().with_remote_span_context(span.span_context().clone());
         let child = move |request: &[u8]| {
             let (name, attributes) = requests::describe(&method, request)?;

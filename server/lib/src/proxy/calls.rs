@@ -69,7 +69,8 @@ impl Router for ProxyRoutes {
     }
 
     fn route(&self, path: &[u8], headers: &Headers, client_info: &ClientInfo) -> Route {
-        let (proxy, call_info) = (self.0.clone(), &client_info.call_info);
+        let proxy = self.0.clone();
+        let call_info = &client_info.call_info;
         if path == watch::PATH.as_bytes() {
             return watch::route(proxy, call_info);
         }
@@ -161,9 +162,11 @@ impl Forwarded {
     }
 
     async fn unary(self, request: Bytes) -> Result<Piece, Status> {
-        let (proxy, method) = (&self.proxy, self.method());
+        let proxy = &self.proxy;
+        let method = self.method();
         proxy.metrics.cache_misses.inc_by(u64::from(method == "Range"));
-        let (request, is_repeatable) = (proxy.namespace.request(method, request)?, REPEATABLE.contains(&method));
+        let request = proxy.namespace.request(method, request)?;
+        let is_repeatable = REPEATABLE.contains(&method);
         // Field 7 of a range request is `serializable`.
         mutant!(proxy.config.mutants, ProxyReadsLocally, when method == "Range" =>
             let request = Bytes::from([&request[..], &[7 << 3, 1]].concat()));
@@ -171,7 +174,8 @@ impl Forwarded {
         let _turn = if method == "Authenticate" { self.client.quota.logins.acquire().await.ok() } else { None };
         let mut attempts = 0;
         loop {
-            let (lane, call) = ((&self.client, Class::Calls), self.call(is_repeatable));
+            let lane = (&self.client, Class::Calls);
+            let call = self.call(is_repeatable);
             let (_, mut responses) = Responses::open(proxy, lane, call, Some(&request)).await?;
             let len = responses.next_len().await?.expect("the response has begun");
             let memory = match len {
@@ -219,7 +223,8 @@ impl Forwarded {
         let class = if matches!(self.method(), "RangeStream" | "Snapshot") { Class::Calls } else { Class::Waits };
         // As a read, the stream ends if its member fails the health check.
         let (sender, responses) = Responses::open(&self.proxy, (&self.client, class), self.call(true), None).await?;
-        let (call, mut responses) = (Arc::new(self), responses.messages());
+        let call = Arc::new(self);
+        let mut responses = responses.messages();
         let mut sending = call.clone().send_all(requests, sender).boxed().fuse();
         let responses = stream::poll_fn(move |cx| {
             let _cost = &cost;

@@ -124,7 +124,8 @@ impl Client {
                 let bytes = (proxy.config.budget_bytes / divisor).clamp(1, 1 << 28);
                 (pool, bytes, Arc::new(Semaphore::new(bytes)))
             });
-            let (logins, (fixed, buffered, windows)) = (Semaphore::new(LOGINS_MAX), Default::default());
+            let logins = Semaphore::new(LOGINS_MAX);
+            let (fixed, buffered, windows) = Default::default();
             (Arc::downgrade(&account), Arc::new(Quota { id: *serial, pools, logins, fixed, buffered, windows }))
         });
         Client { account, quota: quota.clone() }

@@ -103,9 +103,11 @@ impl Proxy {
     /// Creates a proxy for the cluster behind `members`. That channel must not log in, because its token would be sent
     /// with every caller's request.
     pub fn new(config: ProxyConfig, members: Channel, clock: Arc<dyn Clock>) -> Arc<Proxy> {
-        let (budget, namespace) = (Budget::new(config.budget_bytes, None), Namespace::new(config.namespace.clone()));
+        let budget = Budget::new(config.budget_bytes, None);
+        let namespace = Namespace::new(config.namespace.clone());
         let feeds = watch::Feeds::new(budget.account());
-        let (metrics, is_stopping) = (ProxyMetrics::new(), tokio::sync::watch::Sender::new(false));
+        let metrics = ProxyMetrics::new();
+        let is_stopping = tokio::sync::watch::Sender::new(false);
         let (clients, windows) = Default::default();
         Arc::new(Proxy { config, members, clock, budget, namespace, clients, windows, feeds, metrics, is_stopping })
     }
@@ -139,7 +141,8 @@ impl Proxy {
         let mut is_stopping = self.is_stopping.subscribe();
         let stopping = PollOnWake::new(async move { _ = is_stopping.wait_for(|it| *it).await });
         let end = stopping.map(|()| Piece::Failed(RequestError::Stopped.into())).into_stream();
-        let (mut end, mut responses) = (end.fuse(), Box::pin(responses));
+        let mut end = end.fuse();
+        let mut responses = Box::pin(responses);
         Box::pin(stream::poll_fn(move |cx| match end.poll_next_unpin(cx) {
             Poll::Pending => responses.poll_next_unpin(cx),
             ended => ended,

@@ -153,7 +153,8 @@ mod tests {
     #[test]
     fn an_open_range_ends_with_the_namespace() {
         for (prefix, end) in [(&b"a/"[..], &b"a0"[..]), (b"a\xff", b"b"), (b"\xff", b"\0")] {
-            let (mut key, mut range_end) = (Bytes::from("k"), Bytes::from(OPEN_END));
+            let mut key = Bytes::from("k");
+            let mut range_end = Bytes::from(OPEN_END);
             Namespace::new(prefix.into()).range(&mut key, &mut range_end);
             assert_eq!((&key[..], &range_end[..]), (&[prefix, b"k"].concat()[..], end));
         }

@@ -25,7 +25,8 @@ fn key_of(proxy: &Proxy, prefix: &str, address: &str) -> Bytes {
 /// Keeps the proxy registered until `stop` resolves, and then removes the registration.
 pub(super) async fn register(proxy: &Proxy, stop: impl Future<Output = ()>) {
     let Some((prefix, ttl)) = &proxy.config.resolver else { return stop.await };
-    let (client, address) = (Client::from(proxy.members.clone()), &proxy.config.advertise_client_url);
+    let client = Client::from(proxy.members.clone());
+    let address = &proxy.config.advertise_client_url;
     let value = json!({"Op": 0, "Addr": address, "Metadata": json!({"name": proxy.config.name}).to_string()});
     let mut current: Option<Session> = None;
     let registering = async {

@@ -49,7 +49,8 @@ impl Responses {
     ) -> Result<(Sender, Responses), Status> {
         let (sender, relayed) = proxy.members.relay(call, client.lane(class), request).await?;
         let growth = (Reservation::default(), [client.quota.windows.add(0), proxy.windows.add(0)]);
-        let (proxy, client) = (proxy.clone(), client.clone());
+        let proxy = proxy.clone();
+        let client = client.clone();
         Ok((sender, Responses { proxy, client, class, relayed, received_bytes: 0, growth }))
     }
 
@@ -71,7 +72,8 @@ impl Responses {
     /// Receives some of the bytes that are `left` of a unary response. If memory is short, it takes only what the window
     /// already allows for, so it never waits for another client.
     pub async fn read_part(&mut self, left: usize) -> Result<Received, Status> {
-        let (least, most) = (left.min(PART_BYTES.0), left.min(self.received_bytes.clamp(PART_BYTES.0, PART_BYTES.1)));
+        let least = left.min(PART_BYTES.0);
+        let most = left.min(self.received_bytes.clamp(PART_BYTES.0, PART_BYTES.1));
         let memory = (least < most).then(|| self.reserve(most).now_or_never()?.ok()).flatten();
         self.read(if memory.is_some() { most } else { least }, memory.unwrap_or_default()).await
     }
@@ -84,7 +86,8 @@ impl Responses {
     }
 
     fn grow_window(&mut self) {
-        let ((memory, totals), wanted) = (&mut self.growth, self.received_bytes.min(GROWTH_BYTES.1));
+        let (memory, totals) = &mut self.growth;
+        let wanted = self.received_bytes.min(GROWTH_BYTES.1);
         let fits =
             |(total, divisor): (&Counted, usize)| total.others() + wanted <= self.proxy.config.budget_bytes / divisor;
         let is_due = GROWTH_BYTES.0.max(2 * memory.bytes()) <= wanted && !matches!(self.class, Class::Waits);

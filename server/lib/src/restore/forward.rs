@@ -92,7 +92,8 @@ impl RollForward {
     /// Builds the state, which must have reached `position`.
     pub async fn finish(self, position: Position) -> Result<RolledForward, RestoreError> {
         let contents = Contents { leases: self.leases.into_iter().collect(), ..self.contents };
-        let ((versions, wal), revision) = (self.copy.finish().await?, contents.newest());
+        let (versions, wal) = self.copy.finish().await?;
+        let revision = contents.newest();
         if revision.0 != position.revision {
             return Err(
                 Fault::Contents(format!("it leads to revision {}, not {}", revision.0, position.revision)).into()

@@ -67,8 +67,8 @@ impl Backups {
                 allowance.backup(&self.context).await?
             }
         };
-        let ((to, pieces), (ended, outcome)) =
-            (mpsc::channel(thresholds::BACKUP_CHUNKS_AHEAD.get()), oneshot::channel());
+        let (to, pieces) = mpsc::channel(thresholds::BACKUP_CHUNKS_AHEAD.get());
+        let (ended, outcome) = oneshot::channel();
         tokio::spawn(async move {
             let outcome = tokio::select! {
                 biased;
@@ -100,12 +100,14 @@ impl Backups {
         if !self.catch_up().await? {
             tracing::warn!("no leader confirms this member's state: the snapshot may lack the latest writes");
         }
-        let (began, (state, hold)) = (self.context.now(), self.shared.held_state());
+        let began = self.context.now();
+        let (state, hold) = self.shared.held_state();
         state.authorise(caller, &pb::SnapshotRequest {})?;
         let position = changes::position(&state);
         let mut backup = Backup::begin(&self.context, &self.shared, state, hold).await?;
-        let (total_bytes, revision, version) =
-            (backup.bytes(), backup.revision().0, backup.version().unwrap_or_default());
+        let total_bytes = backup.bytes();
+        let revision = backup.revision().0;
+        let version = backup.version().unwrap_or_default();
         tracing::info!(total_bytes, revision, storage_version = version, "sending database snapshot to client");
         let header = Some(self.consensus.header(revision));
         let send = async |blob: Bytes, remaining_bytes| {
@@ -116,7 +118,8 @@ impl Backups {
                 () = self.context.timer(STALL_MAX) => Err(RequestError::DeadlineExceeded),
             }
         };
-        let (mut sha, mut left) = (self.context.env.secrets.sha256(), total_bytes);
+        let mut sha = self.context.env.secrets.sha256();
+        let mut left = total_bytes;
         while let Some(mut pages) = backup.next_pages().await? {
             sha.append(&pages);
             while !pages.is_empty() {

@@ -45,7 +45,9 @@ fn deletion(key: &Key) -> KeyValue {
 }
 
 fn key_value(row: Row<&Key>, value: Bytes) -> KeyValue {
-    let (key, create_revision, mod_revision) = (to_wire::key(row.key), row.create.0, row.modified.0);
+    let key = to_wire::key(row.key);
+    let create_revision = row.create.0;
+    let mod_revision = row.modified.0;
     KeyValue { key, create_revision, mod_revision, version: row.version, value, lease: row.lease.0 }
 }
 
@@ -165,7 +167,8 @@ fn size_in_response(row: &VersionRow) -> usize {
 
 /// Returns the versions of `revision` for some keys from `first` on, and the next key unless that was the last.
 fn rows_of_part(store: &Store, revision: Revision, first: &[u8], bytes_max: usize) -> (Vec<VersionRow>, Bytes) {
-    let (mut rows, mut bytes) = (Vec::new(), 0);
+    let mut rows = Vec::new();
+    let mut bytes = 0;
     for (examined, (key, versions)) in store.versions_of(revision, first).enumerate() {
         if thresholds::CHANGE_PART_KEYS.get() <= examined || bytes_max < bytes {
             return (rows, to_wire::key(key));
@@ -186,7 +189,8 @@ impl Identity for ChangesService {
 #[tonic::async_trait]
 impl Changes for ChangesService {
     async fn read(&self, request: Request<Cursor>) -> Result<Response<ReadResponse>, Status> {
-        let (allowance, recent) = (CallInfo::of(&request).allowance, &self.shared.changes);
+        let allowance = CallInfo::of(&request).allowance;
+        let recent = &self.shared.changes;
         let read = rpc::unary_for(&self.gate, Method::unary(SERVICE, "Read"), request, |cursor, caller| async move {
             self.confirm(&cursor, &caller).await?;
             let current = recent.current();

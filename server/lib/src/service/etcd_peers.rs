@@ -39,13 +39,16 @@ struct Seen {
 
 impl EtcdPeers {
     pub(super) fn new(parts: &Dependencies<'_>) -> EtcdPeers {
-        let (context, shared, consensus) = (parts.context.clone(), parts.shared.clone(), parts.consensus.clone());
+        let context = parts.context.clone();
+        let shared = parts.shared.clone();
+        let consensus = parts.consensus.clone();
         EtcdPeers { context, shared, consensus, seen: Mutex::default(), met: Notify::new() }
     }
 
     /// Records a request. It is ignored unless it names another member of this cluster, which bounds the record.
     pub fn note(&self, cluster: u64, member: u64) {
-        let (ids, now) = (self.context.ids, self.context.now());
+        let ids = self.context.ids;
+        let now = self.context.now();
         if cluster != ids.cluster || member == ids.member || self.shared.members().iter().all(|it| it.id != member) {
             return;
         }
@@ -66,13 +69,15 @@ impl EtcdPeers {
 
     /// The IDs of the members that run etcd.
     pub fn current(&self) -> Vec<u64> {
-        let (seen, now) = (self.seen.lock().expect("not poisoned"), self.context.now());
+        let seen = self.seen.lock().expect("not poisoned");
+        let now = self.context.now();
         seen.members.iter().filter(|(_, at)| now < **at + EXPIRY).map(|(id, _)| *id).collect()
     }
 
     /// Says which members run etcd, which side can serve, and what to do next.
     pub fn notice(&self) -> Option<String> {
-        let (ids, members) = (Some(self.current()).filter(|ids| !ids.is_empty())?, self.shared.members());
+        let ids = Some(self.current()).filter(|ids| !ids.is_empty())?;
+        let members = self.shared.members();
         let etcd = || members.iter().filter(|member| ids.contains(&member.id));
         let names = Vec::from_iter(etcd().map(|member| format!("{} ({:x})", member.name, member.id))).join(", ");
         let is_bootstrapped = self.context.incarnation.record().kind() == Kind::Bootstrapped;

@@ -182,7 +182,9 @@ impl KvService {
             RangeStream::check(&query)?;
             self.barrier(request.serializable).await?;
             self.context.metrics.ranges.inc();
-            let (traffic, caller, info) = (self.traffic.clone(), client.caller.clone(), call_info.clone());
+            let traffic = self.traffic.clone();
+            let caller = client.caller.clone();
+            let info = call_info.clone();
             let key = request.key.clone();
             traffic.of(&caller, &info).read(&key, 0);
             let asked = (client.caller, request);
@@ -376,7 +378,8 @@ impl Kv for KvService {
                 .await?;
             forward_to_leader!(self, range_method(request.get_ref()), request);
         }
-        let (method, call_info) = (range_method(request.get_ref()), CallInfo::of(&request));
+        let method = range_method(request.get_ref());
+        let call_info = CallInfo::of(&request);
         let built = rpc::unary_for(&self.gate, method, request, |request, caller| {
             self.answer_range(request, caller, &call_info)
         });

@@ -352,7 +352,8 @@ impl KeepAlive {
     where
         R: Stream<Item = Result<pb::LeaseKeepAliveRequest, Status>> + Send + Unpin + 'static,
     {
-        let (requests, asked) = (Some(requests.boxed()), Asked::default());
+        let requests = Some(requests.boxed());
+        let asked = Asked::default();
         KeepAlive {
             service: Arc::new(service),
             client,

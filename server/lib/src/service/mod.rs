@@ -127,7 +127,8 @@ impl Services {
     /// Creates the services of one member.
     pub fn new(parts: &Dependencies<'_>) -> Services {
         resources::track(parts);
-        let (gate, relay) = (Arc::new(Gate::new(parts)), Arc::new(Relay::new(parts)));
+        let gate = Arc::new(Gate::new(parts));
+        let relay = Arc::new(Relay::new(parts));
         Services {
             kv: KvService::new(parts, &gate, &relay),
             top: TopService::new(parts, &gate),

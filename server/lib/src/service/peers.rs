@@ -119,7 +119,8 @@ impl PeerService {
             Question::ValuesWanted(wanted) => Said::ValuesGiven(self.integrity.give_values(wanted).await),
             Question::StateWanted(wanted) => Said::StateComes(self.integrity.give_state(from, wanted).await?),
             Question::ChangeMembership(pb::ChangeMembership { change, term, caller }) => {
-                let (caller, change) = (self.caller(from, caller).await?, change.unwrap_or_default());
+                let caller = self.caller(from, caller).await?;
+                let change = change.unwrap_or_default();
                 Said::MembershipChanged(self.membership.change_as_leader_for(caller, change, Term(term)).await?)
             }
         })

@@ -124,10 +124,11 @@ impl RangeStream {
             self.query.revision = revision.0;
         }
         self.query.limit = self.wanted.map_or(self.piece_keys, |wanted| wanted.min(self.piece_keys));
-        let (list, most) =
-            (store.list(&self.query)?, PIECE_BYTES_MAX.max(self.context.config.max_request_bytes.saturating_mul(2)));
+        let list = store.list(&self.query)?;
+        let most = PIECE_BYTES_MAX.max(self.context.config.max_request_bytes.saturating_mul(2));
         Ok(to_wire::block_in_place(&self.shared, self.query.limit as usize, || {
-            let (mut count, mut len) = (0, 0);
+            let mut count = 0;
+            let mut len = 0;
             for row_len in list.rows().map(|row| rows::encoded_len(&row)) {
                 if 0 < count && most < len + row_len {
                     break;
@@ -162,7 +163,8 @@ impl Source for RangeStream {
         }
         let (row_count, len) = self.measure()?;
         let memory = self.reserve(len).await?;
-        let (revision, limit) = (self.revision.expect("`measure` sets the revision").0, (row_count as i64).max(1));
+        let revision = self.revision.expect("`measure` sets the revision").0;
+        let limit = (row_count as i64).max(1);
         let query = RangeQuery { limit, ..self.query.clone() };
         let (store, _hold) = self.shared.held_view_for(&self.asked.0, &self.asked.1)?;
         let list = store.list(&query).map_err(RequestError::from)?;
@@ -173,7 +175,8 @@ impl Source for RangeStream {
         self.wanted = self.wanted.map(|wanted| wanted - row_count as i64);
         self.done = !more || self.wanted == Some(0);
 
-        let (mut before, mut behind) = (pb::RangeResponse::default(), pb::RangeResponse::default());
+        let mut before = pb::RangeResponse::default();
+        let mut behind = pb::RangeResponse::default();
         if self.done {
             (before.header, behind.more, behind.count) = (Some(self.consensus.header(revision)), more, count);
         }
@@ -182,7 +185,8 @@ impl Source for RangeStream {
         encode_key(RANGE_RESPONSE, WireType::LengthDelimited, &mut bytes);
         encode_varint(response_len as u64, &mut bytes);
         before.encode_raw(&mut bytes);
-        let (mut rest, rows_begin) = (list.rows(), bytes.len());
+        let mut rest = list.rows();
+        let rows_begin = bytes.len();
         loop {
             let some = Vec::from_iter(rest.by_ref().take(thresholds::ROWS_PER_TURN.get()));
             let Some(last) = some.last() else { break };

@@ -45,7 +45,9 @@ impl Reachability {
         let members = shared.members().into_iter().map(|member| {
             let id = NodeId(member.id);
             let hears = heard.get(&id).map(|senders| senders.iter().map(NodeId::to_string).collect());
-            let (name, client_urls, lacks_support) = (member.name, member.client_urls, objectors.contains(&id));
+            let name = member.name;
+            let client_urls = member.client_urls;
+            let lacks_support = objectors.contains(&id);
             (id.to_string(), Member { name, client_urls, lacks_support, hears })
         });
         Reachability {

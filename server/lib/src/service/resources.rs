@@ -7,8 +7,10 @@ use crate::metrics::limits::{WATCH_STREAM_BYTES, WATCHER_BYTES};
 use crate::state::shared::Shared;
 
 pub(super) fn track(parts: &Dependencies<'_>) {
-    let (resources, config) = (&parts.context.resources, &parts.context.config);
-    let (limits, entry_bytes) = (config.limits, config.max_request_bytes + REQUEST_OVERHEAD_BYTES);
+    let resources = &parts.context.resources;
+    let config = &parts.context.config;
+    let limits = config.limits;
+    let entry_bytes = config.max_request_bytes + REQUEST_OVERHEAD_BYTES;
     resources.track(parts.consensus, move |consensus| {
         [
             Usage::of("waiting_proposals", consensus.waiters().count()),

@@ -105,7 +105,8 @@ mod tests {
     fn a_buffer_serves_an_answer_of_about_its_size_once_its_last_byte_has_left() {
         let buffers = Buffers::default();
         let first = filled(&buffers, 1 << 20);
-        let (address, rest) = (first.as_ptr(), first.slice(9..));
+        let address = first.as_ptr();
+        let rest = first.slice(9..);
         drop(first);
         assert_eq!(buffers.bytes(), 0);
         drop(rest);

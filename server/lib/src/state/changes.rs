@@ -126,8 +126,11 @@ impl RecentChanges {
             + keys.as_ref().map_or(0, |keys| keys.events.capacity() * size_of::<Event>())
             + events.iter().map(|event| event.row.key.len()).sum::<usize>();
         let bytes = memory + events.iter().map(|event| event.row.value.len as usize).sum::<usize>();
-        let (mut buffer, position, version_count) = (self.lock(), position(state), events.len());
-        let (limit, other) = (self.limit(&buffer, at), other.map(Arc::new));
+        let mut buffer = self.lock();
+        let position = position(state);
+        let version_count = events.len();
+        let limit = self.limit(&buffer, at);
+        let other = other.map(Arc::new);
         // The deletion of a large range must not evict the changes just before it, which an operator may soon need.
         let fits = memory <= limit / 2 && bytes <= self.memory_max / 2;
         let change = if fits && version_count <= thresholds::KEPT_CHANGE_VERSIONS.get() {
@@ -149,7 +152,8 @@ impl RecentChanges {
     /// Frees old changes, even if no new ones arrive.
     pub(super) fn expire(&self, now: Duration) {
         let mut buffer = self.lock();
-        let (limit, capacity) = (self.limit(&buffer, now), 2 * buffer.changes.len());
+        let limit = self.limit(&buffer, now);
+        let capacity = 2 * buffer.changes.len();
         buffer.trim(limit, now);
         buffer.changes.shrink_to(capacity);
     }
@@ -176,7 +180,9 @@ impl RecentChanges {
 
     /// Returns about `bytes_max` of the changes after `position`, or `None` if the next one is not kept.
     pub fn after(&self, position: Position, bytes_max: usize, now: Duration) -> Option<Next> {
-        let (mut buffer, mut found, mut total) = (self.lock(), Vec::new(), 0);
+        let mut buffer = self.lock();
+        let mut found = Vec::new();
+        let mut total = 0;
         buffer.has_reader_until = now + AGE_MAX;
         for change in buffer.changes.range(buffer.count_up_to(position)?..) {
             if !found.is_empty() && change.bytes.is_none_or(|bytes| bytes_max < total + bytes) {

@@ -69,7 +69,8 @@ pub(crate) fn encode_from_memory<'a>(
 /// Splits events into the groups that are encoded without yielding. A group ends with the event that reaches a limit.
 fn turns<'a>(mut events: &'a [&'a Event], with_prev: bool) -> impl Iterator<Item = &'a [&'a Event]> {
     std::iter::from_fn(move || {
-        let (mut count, mut bytes) = (0, 0);
+        let mut count = 0;
+        let mut bytes = 0;
         while count < events.len().min(thresholds::EVENTS_PER_TURN.get())
             && bytes < thresholds::EVENT_BYTES_PER_TURN.get()
         {
@@ -95,7 +96,8 @@ pub(crate) async fn encode(
         }
         let values =
             Vec::from_iter(events.iter().flat_map(|event| rows_of(event, with_prev)).map(|row| wanted(&row.1.value)));
-        let (values, mut positions) = (shared.values().gather(&values, purpose).await, 0..);
+        let values = shared.values().gather(&values, purpose).await;
+        let mut positions = 0..;
         for event in events {
             begin(event, with_prev, &mut out);
             for ((field, row), position) in rows_of(event, with_prev).zip(&mut positions) {
@@ -121,7 +123,9 @@ mod tests {
     static VALUE: [u8; 20_000] = [b'v'; 20_000];
 
     fn row(version: i64, len: usize) -> (Row, mvccpb::KeyValue) {
-        let (create, modified, lease) = (Revision(2 * version), Revision(300 + version), LeaseId(-version));
+        let create = Revision(2 * version);
+        let modified = Revision(300 + version);
+        let lease = LeaseId(-version);
         let kv = mvccpb::KeyValue {
             key: "k".into(),
             create_revision: create.0,

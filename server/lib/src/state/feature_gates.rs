@@ -79,7 +79,8 @@ pub fn set_cluster_version(state: &mut State, text: &str) {
 /// Records the state hash after a compaction, if cluster version `level` stores it.
 pub fn compacted(state: &mut State, level: Release) {
     if COMPACTION_HASH <= level {
-        let (revision, hash) = (state.store.compacted().0, state.hash());
+        let revision = state.store.compacted().0;
+        let hash = state.hash();
         state.change_cluster(|cluster| cluster.compaction = Some((revision, hash)));
     }
 }

@@ -54,7 +54,8 @@ pub(crate) async fn hash_kv(
     let revision = if revision == 0 { store.revision() } else { Revision(revision) };
     let in_order = || (live_keys(store, revision) == 0, store.versions_by_revision(Revision(0), revision));
     let (nothing_lives, mut versions) = values.work(store.usage().versions as usize, in_order);
-    let (nothing_lives, mut hasher) = (nothing_lives && !bump.exists_at(revision), Hasher::new(bump));
+    let nothing_lives = nothing_lives && !bump.exists_at(revision);
+    let mut hasher = Hasher::new(bump);
     loop {
         let some: Vec<VersionRow> = versions.by_ref().take(thresholds::HASHED_VERSIONS_PER_TURN.get()).collect();
         if some.is_empty() {

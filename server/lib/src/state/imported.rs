@@ -28,7 +28,8 @@ pub(crate) fn caller(state: &State, request: &pb::InternalRaftRequest) -> Caller
         _ => Caller::Nobody,
     };
     // etcd rejects an outdated auth revision when it checks a key, but not when it checks for the root role.
-    let (for_keys, for_root) = (|| user(Proof::Signed), || user(|_| Proof::Certificate));
+    let for_keys = || user(Proof::Signed);
+    let for_root = || user(|_| Proof::Certificate);
     if request.put.is_some() || request.delete_range.is_some() || request.txn.is_some() {
         return for_keys();
     }

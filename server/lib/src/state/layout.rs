@@ -39,7 +39,8 @@ pub struct Layout {
 impl Layout {
     /// The response to a range whose rows take `rows_len` bytes.
     pub fn of_list(frame: &Frame, rows_len: usize) -> Layout {
-        let (mut before, mut after) = (Vec::new(), Vec::new());
+        let mut before = Vec::new();
+        let mut after = Vec::new();
         frame.begin(&mut before);
         frame.end(&mut after);
         let spans = vec![Span::Fields(before), Span::Rows(rows_len), Span::Fields(after)];
@@ -48,7 +49,8 @@ impl Layout {
 
     /// The response to a range, a put, a deletion or a transaction.
     pub fn of(response: Response, header: pb::ResponseHeader) -> Layout {
-        let (mut layout, header) = (Layout::default(), Some(header));
+        let mut layout = Layout::default();
+        let header = Some(header);
         match response {
             Response::Range(result) => {
                 layout.push_fields(pb::RangeResponse { header, ..Default::default() }.encode_to_vec());

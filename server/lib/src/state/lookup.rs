@@ -177,7 +177,8 @@ async fn decide(store: &Store, compares: &mut Vec<Compare>, memory: &Memory<'_>)
 async fn holds(store: &Store, compare: &Compare, memory: &Memory<'_>) -> Result<bool, ValueError> {
     let mut memory = Memory::new(memory.reader, memory.purpose);
     let mut rest = compare.interval.clone();
-    let (mut begun, mut limit) = (false, FIRST_COMPARED_KEYS);
+    let mut begun = false;
+    let mut limit = FIRST_COMPARED_KEYS;
     loop {
         let mut found = rows(store, &RangeQuery { limit, ..RangeQuery::all(rest.clone()) });
         limit = COMPARED_KEYS.min(2 * limit);

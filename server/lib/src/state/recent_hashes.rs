@@ -57,7 +57,8 @@ impl RecentHashes {
 
     /// Records the current hash if the applied index has advanced.
     pub(super) fn note(&self, state: &State) {
-        let (mut inner, index) = (self.inner(), state.store.applied().0);
+        let mut inner = self.inner();
+        let index = state.store.applied().0;
         if inner.recent.back().is_some_and(|(newest, _)| *newest < index) {
             inner.push(index, state.data_hash());
         }

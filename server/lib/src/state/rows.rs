@@ -185,7 +185,8 @@ fn append_from_memory(field: u8, rows: &[Row<&Key>], out: &mut Vec<u8>, shared: 
     if rows.is_empty() {
         return 0;
     }
-    let (memory, end) = (shared.values().in_memory(), out.len() + thresholds::BYTES_PER_LOOKUP.get());
+    let memory = shared.values().in_memory();
+    let end = out.len() + thresholds::BYTES_PER_LOOKUP.get();
     let mut values = [None; ROWS_PER_LOOKUP];
     values.iter_mut().zip(rows).for_each(|(value, row)| *value = memory.get(&row.value));
     fetch(values.iter().flatten().copied());
@@ -207,13 +208,16 @@ async fn append_directly(
     out: &mut Vec<u8>,
     shared: &Shared,
 ) -> Result<(), RequestError> {
-    let (mut gaps, mut turn_start, mut rest) = (Vec::new(), out.len(), rows);
+    let mut gaps = Vec::new();
+    let mut turn_start = out.len();
+    let mut rest = rows;
     while !rest.is_empty() && gaps.len() < thresholds::LARGE_MISSES.get() {
         if thresholds::LARGE_BYTES_PER_TURN.get() <= out.len() - turn_start {
             tokio::task::yield_now().await;
             turn_start = out.len();
         }
-        let (mut values, mut bytes) = (Vec::with_capacity(ROWS_PER_LOOKUP), 0);
+        let mut values = Vec::with_capacity(ROWS_PER_LOOKUP);
+        let mut bytes = 0;
         for row in rest.iter().take(ROWS_PER_LOOKUP.min(thresholds::LARGE_MISSES.get() - gaps.len())) {
             values.push(wanted(&row.value));
             bytes += row.value.len as usize;
@@ -299,9 +303,11 @@ mod tests {
         let limits = (1..9).flat_map(|groups| [(1 << (7 * groups)) - 1, 1 << (7 * groups)]);
         let lens = [0, 1, 127, 128, 20_000, 300].into_iter().cycle();
         for (number, len) in [0, 1, i64::MAX, -1].into_iter().chain(limits).zip(lens) {
-            let (key, value) = (Key::from(vec![b'k'; len + 1]), vec![b'v'; len]);
-            let (create, modified, at) =
-                (Revision(number), Revision(number ^ 1), ValueRef { len: len as u32, ..ValueRef::EMPTY });
+            let key = Key::from(vec![b'k'; len + 1]);
+            let value = vec![b'v'; len];
+            let create = Revision(number);
+            let modified = Revision(number ^ 1);
+            let at = ValueRef { len: len as u32, ..ValueRef::EMPTY };
             let row = Row { key: &key, create, modified, version: number / 2, lease: LeaseId(number), value: at };
             let header = pb::ResponseHeader { revision: number, ..Default::default() };
             let frame = Frame { header, count: number, more: len % 2 == 1 };

@@ -165,7 +165,8 @@ impl Shared {
 
     /// Resolves once the dead versions of all compactions so far have been swept.
     pub(crate) async fn swept(&self) -> Result<(), RequestError> {
-        let (mut swept, floor) = (self.swept.subscribe(), self.published.compacted());
+        let mut swept = self.swept.subscribe();
+        let floor = self.published.compacted();
         tokio::select! {
             biased;
             // A repair may lower the compact revision.
@@ -277,7 +278,8 @@ impl Shared {
     }
 
     pub(crate) fn usage(&self) -> [Usage; 6] {
-        let (config, log) = (&self.context.config, self.values.log());
+        let config = &self.context.config;
+        let log = self.values.log();
         let overdue = config.auth.token_ttl.saturating_add(2 * IDLE);
         let (ordinary, hot) = log.bytes_by_cache();
         [

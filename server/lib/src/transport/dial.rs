@@ -83,7 +83,8 @@ pub(crate) struct PeerConnector(pub Option<Tls>);
 
 impl evenkeel_client::Connector for PeerConnector {
     fn connect(&self, url: &str) -> BoxFuture<'static, io::Result<Stream>> {
-        let (url, tls) = (url.to_owned(), self.0.clone());
+        let url = url.to_owned();
+        let tls = self.0.clone();
         Box::pin(async move { open(&url, tls.as_ref(), TO_PEER).await })
     }
 }
@@ -115,7 +116,8 @@ async fn within<T>(phase: &str, timeout: Duration, work: impl Future<Output = io
 /// Tries the addresses in parallel. Each attempt starts when the previous one has failed, or after a short delay.
 /// Returns the error of the attempt that fails last, so an address that times out outweighs one that refuses.
 async fn first_to_accept(addresses: impl Iterator<Item = SocketAddr>, timeout: Duration) -> io::Result<TcpStream> {
-    let (mut addresses, mut attempts) = (addresses.take(ADDRESSES_MAX).peekable(), FuturesUnordered::new());
+    let mut addresses = addresses.take(ADDRESSES_MAX).peekable();
+    let mut attempts = FuturesUnordered::new();
     let mut failure = io::Error::new(io::ErrorKind::NotFound, "the name has no address");
     loop {
         attempts.extend(addresses.next().map(|address| within("connecting", timeout, TcpStream::connect(address))));
@@ -165,9 +167,11 @@ mod tests {
 
     #[tokio::test]
     async fn an_address_that_does_not_respond_does_not_block_the_others() {
-        let ((_closed, refusing), (full, silent)) = (bound(), bound());
+        let (_closed, refusing) = bound();
+        let (full, silent) = bound();
         // The kernel ignores further SYNs while the listen backlog is full.
-        let (_full, _first) = (full.listen(0).unwrap(), TcpStream::connect(silent).await.unwrap());
+        let _full = full.listen(0).unwrap();
+        let _first = TcpStream::connect(silent).await.unwrap();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let working = listener.local_addr().unwrap();
         let attempt = first_to_accept([silent, refusing, working].into_iter(), Duration::MAX);

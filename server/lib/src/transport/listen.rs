@@ -67,7 +67,8 @@ async fn accept_connections(
     mut stop: watch::Receiver<bool>,
 ) {
     let files = &files::of_this_process();
-    let (mut connections, mut unidentified_peers) = (JoinSet::new(), UnidentifiedPeers::default());
+    let mut connections = JoinSet::new();
+    let mut unidentified_peers = UnidentifiedPeers::default();
     let mut handshakes = Handshakes::new(&port, class);
     loop {
         let accepted = tokio::select! {

@@ -65,7 +65,8 @@ mod tests {
     #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
     async fn the_task_that_was_woken_last_does_not_wait_for_the_drop() {
         let owner = tokio::spawn(async {
-            let (clock, (ran, has_run)) = (Arc::new(RealClock::new()) as Arc<dyn Clock>, mpsc::channel());
+            let clock = Arc::new(RealClock::new()) as Arc<dyn Clock>;
+            let (ran, has_run) = mpsc::channel();
             let _slow = BlockingDrop::new(&clock, true, Slow(has_run));
             tokio::spawn(async move { ran.send(()) });
         });

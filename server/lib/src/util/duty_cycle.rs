@@ -83,8 +83,9 @@ mod tests {
 
     #[test]
     fn pauses_follow_the_work_until_the_total_delay_is_reached() {
-        let (mut cycle, share, mut now) =
-            (DutyCycle::new(Duration::from_millis(57)), BackgroundShare::default(), Duration::from_secs(1));
+        let mut cycle = DutyCycle::new(Duration::from_millis(57));
+        let share = BackgroundShare::default();
+        let mut now = Duration::from_secs(1);
         let pauses = [0, 375, 500, 900, 1_100, 5_000_000, 1_000, 1_000].map(|micros| {
             share.note_request();
             let step = Duration::from_micros(micros);
@@ -97,7 +98,8 @@ mod tests {
 
     #[test]
     fn a_member_without_requests_does_not_pause() {
-        let (mut cycle, share) = (DutyCycle::new(Duration::MAX), BackgroundShare::default());
+        let mut cycle = DutyCycle::new(Duration::MAX);
+        let share = BackgroundShare::default();
         let mut pauses_at = |millis| cycle.pause_after(&share, millis * SLICE, (millis + 1) * SLICE).is_some();
         assert!(!pauses_at(0_u32));
         share.note_request();

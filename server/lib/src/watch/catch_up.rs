@@ -81,11 +81,14 @@ impl CatchUp {
         if self.search.as_ref().is_some_and(|(served, _)| *served != watcher) {
             return Turn::Nothing;
         }
-        let (limits, largest, store) = (hub.limits(), self.account.budget().largest(), view());
+        let limits = hub.limits();
+        let largest = self.account.budget().largest();
+        let store = view();
         if missed.from < store.compacted() {
             return Turn::Nothing; // A compaction has just passed the watcher, and the hub will report that.
         }
-        let (search, with_prev) = (self.search.take().map(|(_, search)| search), spec.prev_kv);
+        let search = self.search.take().map(|(_, search)| search);
+        let with_prev = spec.prev_kv;
         let shared = match self.scan_for(hub, search, (spec, missed), store) {
             Ok(shared) => shared,
             Err(bytes) => {
@@ -126,7 +129,8 @@ impl CatchUp {
         (spec, missed): (WatchSpec, Missed),
         store: Store,
     ) -> Result<Arc<SharedScan>, usize> {
-        let (batch, slices) = (hub.limits().batch, &hub.large_slices);
+        let batch = hub.limits().batch;
+        let slices = &hub.large_slices;
         let reserve = |bytes| self.account.try_reserve(Pool::Rows, bytes).ok_or(bytes);
         let memory = match search {
             Some(Search::Granted(memory)) => memory,

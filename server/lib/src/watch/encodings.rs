@@ -97,7 +97,8 @@ impl Cache {
         if thresholds::ENCODED_EVENTS.get() < places.len() || thresholds::ENCODED_EVENT_BYTES.get() < encoded.len() {
             return;
         }
-        let (slots, buffer) = (&mut self.slots[usize::from(with_prev)], self.evicted + self.buffers.len() as u64);
+        let slots = &mut self.slots[usize::from(with_prev)];
+        let buffer = self.evicted + self.buffers.len() as u64;
         let mut range = 0..0;
         for &(source, index) in places {
             let slot = slot_of((source, index));
@@ -162,7 +163,9 @@ impl Encodings {
             Some((source, index))
         });
         let places: Vec<Place<'a>> = fitting.collect::<Option<_>>()?;
-        let (mut cache, mut rest, mut new) = (self.lock(), &places[..], Bytes::new());
+        let mut cache = self.lock();
+        let mut rest = &places[..];
+        let mut new = Bytes::new();
         let cached = cache.take_prefix(&mut rest, with_prev);
         if !rest.is_empty() {
             let memory = shared.values().in_memory();
@@ -195,7 +198,9 @@ mod tests {
     use super::*;
 
     fn revision(number: usize, events: usize, key_bytes: usize) -> Arc<RevisionEvents> {
-        let (revision, lease, value) = (Revision(number as i64), LeaseId::NONE, ValueRef::EMPTY);
+        let revision = Revision(number as i64);
+        let lease = LeaseId::NONE;
+        let value = ValueRef::EMPTY;
         let event = |index| {
             let key = Key::from(vec![index as u8; key_bytes]);
             let row = Row { key, create: revision, modified: revision, version: 2, lease, value };
@@ -208,7 +213,8 @@ mod tests {
     fn through(cache: &mut Cache, places: &[Place<'_>], with_prev: bool) -> (Bytes, usize) {
         let encode = |places| events::encode_from_memory(&events_at(places), with_prev, |_| Some(&[])).unwrap();
         let mut rest = places;
-        let (cached, new) = (cache.take_prefix(&mut rest, with_prev), encode(rest));
+        let cached = cache.take_prefix(&mut rest, with_prev);
+        let new = encode(rest);
         if !rest.is_empty() {
             cache.insert(rest, with_prev, &new);
         }
@@ -223,7 +229,8 @@ mod tests {
 
     #[test]
     fn the_same_events_share_a_buffer_and_any_selection_of_them_is_copied() {
-        let (mut cache, source) = (Cache::default(), revision(7, 6, 3));
+        let mut cache = Cache::default();
+        let source = revision(7, 6, 3);
         let mut get = |indexes: &[usize], with_prev| {
             through(&mut cache, &Vec::from_iter(indexes.iter().map(|index| (&source, *index))), with_prev)
         };
@@ -236,7 +243,8 @@ mod tests {
 
     #[test]
     fn other_events_with_the_same_revision_or_slot_are_not_found() {
-        let (mut cache, large) = (Cache::default(), revision(7, thresholds::ENCODED_EVENTS.get() + 1, 1));
+        let mut cache = Cache::default();
+        let large = revision(7, thresholds::ENCODED_EVENTS.get() + 1, 1);
         for place in [
             (&revision(7, 1, 2), 0),
             (&revision(7 + thresholds::ENCODED_EVENTS.get(), 1, 2), 0),
@@ -252,8 +260,8 @@ mod tests {
         for (count, key_bytes) in
             [(thresholds::ENCODED_EVENTS.get() + 1, 1), (8, thresholds::ENCODED_EVENT_BYTES.get() / 8)]
         {
-            let (mut cache, all) =
-                (Cache::default(), Vec::from_iter((1..=count).map(|number| revision(number, 1, key_bytes))));
+            let mut cache = Cache::default();
+            let all = Vec::from_iter((1..=count).map(|number| revision(number, 1, key_bytes)));
             all.iter().for_each(|source| _ = through(&mut cache, &[(source, 0)], false));
             assert_eq!([1, 0].map(|at| through(&mut cache, &[(&all[at], 0)], false).1), [1, 0]);
         }

@@ -16,7 +16,8 @@ pub(crate) fn fragments(mut response: Response, limit_bytes: usize) -> Vec<Respo
     }
     let more_follows = pb::WatchResponse { fragment: true, ..Default::default() }.encode_to_vec();
     let head = [&response.head[..], &more_follows].concat();
-    let (mut pieces, mut piece_bytes) = (Vec::new(), 0);
+    let mut pieces = Vec::new();
+    let mut piece_bytes = 0;
     while piece_bytes < response.events.len() {
         let event_bytes = first_field_bytes(&response.events[piece_bytes..]);
         if 0 < piece_bytes && limit_bytes <= head.len() + piece_bytes + event_bytes {

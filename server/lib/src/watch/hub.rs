@@ -390,7 +390,8 @@ impl Inner {
         stream.subscription.iter_mut().for_each(|subscription| subscription.rests_on = None);
         // Serve each watcher at most once, because handling its delivery may cancel it.
         let turns = stream.ready.len().min(thresholds::PULLED_WATCHERS.get());
-        let (mut pulled, mut bytes) = (Vec::with_capacity(turns), 0);
+        let mut pulled = Vec::with_capacity(turns);
+        let mut bytes = 0;
         for _ in 0..turns {
             let watcher = stream.ready.pop_front().expect("the number of turns is at most the queue's length");
             match self.watchers.pull_recent(watcher, compacted, limit) {

@@ -254,7 +254,9 @@ impl WatchStream {
             Err(reason) => return self.refuse(reason),
         };
         mutant!(self.context.config.mutants, WatchFromNow => let spec = WatchSpec { start_revision: 0, ..spec });
-        let (prev_kv, fragment, progress) = (spec.prev_kv, spec.fragment, spec.progress_notify.then_some(true));
+        let prev_kv = spec.prev_kv;
+        let fragment = spec.fragment;
+        let progress = spec.progress_notify.then_some(true);
         let keys = match request.key.len() + request.range_end.len() {
             ..=INCLUDED_KEY_BYTES => Some(Reservation::default()),
             bytes => self.account.try_charge(KEY_COPIES * bytes),
@@ -409,7 +411,8 @@ impl WatchStream {
             self.cancel(id, permission::reason(error));
             return Ok(());
         }
-        let (prev_kv, mut memory) = (watching.prev_kv, Reservation::default());
+        let prev_kv = watching.prev_kv;
+        let mut memory = Reservation::default();
         let made = match last {
             Some(made) if made.prev_kv == prev_kv && made.batch.is_shared_with(&batch) => made,
             _ => {
@@ -427,7 +430,8 @@ impl WatchStream {
                     self.cancel(id, RequestError::ExceedsMemoryBudget.text().to_owned());
                     return Ok(());
                 }
-                let (pool, bytes) = (Pool::of_response(len), RESPONSE_COPIES * len + events_of(&batch) * EVENT_BYTES);
+                let pool = Pool::of_response(len);
+                let bytes = RESPONSE_COPIES * len + events_of(&batch) * EVENT_BYTES;
                 memory = match len {
                     ..=UNRESERVED_BYTES => memory,
                     // A stream must not wait for a pool that its outbox holds memory of. A pull has few such responses.

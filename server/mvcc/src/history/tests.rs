@@ -150,7 +150,8 @@ fn the_compact_form_of_a_deleted_key_behaves_like_the_general_form() {
         (visited, history.summarize(), history.at(main), Vec::from_iter(history.since(At::start_of(main))))
     };
     for text in ["2 5t", "5.0 5.1t"] {
-        let (compact, mut general) = (history(text), history(&format!("{text} 8")));
+        let compact = history(text);
+        let mut general = history(&format!("{text} 8"));
         general.pop();
         assert!(matches!((&compact, &general), (History::Deleted(_), History::Many(_))));
         for (main, change) in (1..8).flat_map(|main| changes.map(|change| (main, change))) {

@@ -70,7 +70,9 @@ impl Versions {
             let first = (At::BEFORE_ALL < at).then(|| sealed.floor(&at)).flatten();
             sealed.scan::<At, _>(first.map(|(first, _)| first), Bound::Unbounded, |()| true)
         });
-        let (mut pack, mut open, mut latest) = (unpack(&[]), has_older.then_some(&*self.open), Some(&self.latest));
+        let mut pack = unpack(&[]);
+        let mut open = has_older.then_some(&*self.open);
+        let mut latest = Some(&self.latest);
         // A manual loop is faster here: checkpoints visit every version, and adapters would copy each several times.
         core::iter::from_fn(move || {
             loop {

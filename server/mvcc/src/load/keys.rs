@@ -92,7 +92,8 @@ impl Keys {
         let Keys { entries, slots, overflow } = self;
         drop((slots, overflow));
         let order = sorted(&entries);
-        let (mut entries, mut tree) = (Vec::from_iter(entries.into_iter().map(Some)), Builder::new());
+        let mut entries = Vec::from_iter(entries.into_iter().map(Some));
+        let mut tree = Builder::new();
         for (_, at) in order {
             let (key, history) = entries[at].take().expect("each position occurs once");
             tree.push(key, history);
@@ -109,10 +110,12 @@ fn sorted<T>(entries: &[(Key, T)]) -> Vec<(u64, usize)> {
     let mut order = Vec::from_iter((0..entries.len()).map(|at| (0, at)));
     let mut groups = vec![(0..order.len(), 0)];
     while let Some((range, depth)) = groups.pop() {
-        let (mut start, group) = (range.start, &mut order[range]);
+        let mut start = range.start;
+        let group = &mut order[range];
         for (word, at) in group.iter_mut() {
             let rest = entries[*at].0.get(depth..).expect("only a repeated key ends before its group does");
-            let (mut bytes, count) = ([0; 8], rest.len().min(SORTED_BYTES));
+            let mut bytes = [0; 8];
+            let count = rest.len().min(SORTED_BYTES);
             bytes[..count].copy_from_slice(&rest[..count]);
             *word = u64::from_be_bytes(bytes) | count as u64;
         }

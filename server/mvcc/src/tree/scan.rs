@@ -92,7 +92,8 @@ impl<'a, K: Borrow<Q>, V: Summarize, Q: Ord + ?Sized, F: Fn(&V::Summary) -> bool
     /// Prefetches what `touch` reads of each entry, one leaf at a time. The tight loop lets the CPU overlap the cache misses.
     pub fn prefetching(mut self, touch: impl Fn(&K, &V) -> i64) -> impl Iterator<Item = (&'a K, &'a V)> {
         core::iter::from_fn(move || {
-            let (is_new_leaf, entry) = (self.rest_of_leaf().is_empty(), self.next()?);
+            let is_new_leaf = self.rest_of_leaf().is_empty();
+            let entry = self.next()?;
             if is_new_leaf {
                 core::hint::black_box(self.rest_of_leaf().iter().fold(0, |all, (key, value)| all ^ touch(key, value)));
             }

@@ -64,7 +64,8 @@ where
                 Node::Inner(children) => {
                     assert!(children.len() <= inner_max());
                     assert!(!root || 2 <= children.len(), "a root has a choice to make");
-                    let (mut depth, mut len) = (0, 0);
+                    let mut depth = 0;
+                    let mut len = 0;
                     for (at, child) in children.iter().enumerate() {
                         let lower = if at == 0 { lower } else { Some(&child.first) };
                         let upper = children.get(at + 1).map_or(upper, |next| Some(&next.first));
@@ -211,7 +212,8 @@ fn ascending_inserts_leave_full_nodes() {
 
 #[test]
 fn keys_below_every_separator_are_found() {
-    let (mut tree, mut map) = (Tree::<u16, u32>::new(), BTreeMap::new());
+    let mut tree = Tree::<u16, u32>::new();
+    let mut map = BTreeMap::new();
     for key in (0..300).rev().chain(300..600) {
         tree.insert(key, 1);
         map.insert(key, 1);

@@ -147,7 +147,8 @@ mod tests {
     use crate::{EventKind, Key, LeaseId, Row, ValueRef};
 
     fn overwrite(number: i64) -> BatchRevision {
-        let (revision, key) = (Revision(number), Key::from(vec![b'k']));
+        let revision = Revision(number);
+        let key = Key::from(vec![b'k']);
         let row =
             Row { key, create: revision, modified: revision, version: 2, lease: LeaseId::NONE, value: ValueRef::EMPTY };
         let events = [Event { kind: EventKind::Put, prev: Some(row.clone()), row }].into_iter().collect();

@@ -55,7 +55,8 @@ impl Slice {
     /// Scans up to `keys_max` more keys. Returns true when the scan is complete.
     pub fn scan(&mut self, keys_max: usize) -> bool {
         let Some(Scan { store, kept, from }) = &mut self.scan else { return true };
-        let (mut looked_at, mut last) = (0, None);
+        let mut looked_at = 0;
+        let mut last = None;
         let cursor = self.cursor;
         let keys = store.keys.scan(Some(&**from), self.spec.interval.upper(), |keys| cursor <= keys.newest);
         for (key, history) in keys.take(keys_max) {
@@ -111,7 +112,8 @@ impl Slice {
     ) -> (Vec<BatchRevision>, Revision) {
         assert!(self.scan.is_none(), "the scan must be complete before events are taken");
         assert!((self.cursor..=self.end).contains(&cursor.0), "the cursor is outside the slice");
-        let (mut meter, mut batch) = (Meter::new(limit), Vec::new());
+        let mut meter = Meter::new(limit);
+        let mut batch = Vec::new();
         for source in self.found.range(self.found.partition_point(|source| source.revision < cursor)..) {
             meter.events += source.events.len();
             meter.bytes += source.events.iter().map(|event| event.size_bytes(with_prev)).sum::<usize>();
@@ -147,7 +149,8 @@ struct Kept {
 
 impl Kept {
     fn take_revisions(&mut self) -> VecDeque<Arc<RevisionEvents>> {
-        let (mut rest, mut revisions) = (core::mem::take(&mut self.events).into_iter().peekable(), VecDeque::new());
+        let mut rest = core::mem::take(&mut self.events).into_iter().peekable();
+        let mut revisions = VecDeque::new();
         while let Some((at, first)) = rest.next() {
             let mut events = alloc::vec![first];
             events.extend(core::iter::from_fn(|| Some(rest.next_if(|(next, _)| next.main == at.main)?.1)));

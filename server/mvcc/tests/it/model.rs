@@ -164,7 +164,9 @@ impl Model {
 
     fn remove(&mut self, key: &Key) {
         let modified = Revision(self.revision + 1);
-        let (create, lease, value) = (Revision(0), LeaseId(0), ValueRef::EMPTY);
+        let create = Revision(0);
+        let lease = LeaseId(0);
+        let value = ValueRef::EMPTY;
         self.add(Row { key: key.clone(), create, modified, version: 0, lease, value }, true);
     }
 

@@ -240,7 +240,9 @@ proptest! {
 fn a_large_store_answers_as_a_small_one() {
     let pool = Pool::default();
     let key = |number: u64| Key::from(format!("k{number:04}").as_bytes());
-    let (mut store, mut now, mut then) = (Store::new(), BTreeMap::new(), Vec::new());
+    let mut store = Store::new();
+    let mut now = BTreeMap::new();
+    let mut then = Vec::new();
     let mut changes: Vec<(i64, Key)> = Vec::new();
     let mut random = 7u64;
     let mut below = |limit: u64| {
@@ -255,7 +257,8 @@ fn a_large_store_answers_as_a_small_one() {
             Command::DeleteRange(DeleteRange { interval: Interval::single(key.clone()), prev_kv: false })
         } else {
             now.insert(key.clone(), step);
-            let (key, lease) = (key.clone(), LeaseId::NONE);
+            let key = key.clone();
+            let lease = LeaseId::NONE;
             let value = pool.place(b"x");
             Command::Put(Put { key, value, lease, prev_kv: false, ignore_value: false, ignore_lease: false })
         };
@@ -315,7 +318,8 @@ fn a_large_store_answers_as_a_small_one() {
     let before = store.version_count();
     let compact = Command::Compact { revision: store.revision() };
     assert!(loaded(store.apply(20_000, 1, &compact, &pool)).result.is_ok());
-    let (settled, mut values) = (store.state_hash(), 0);
+    let settled = store.state_hash();
+    let mut values = 0;
     assert!(2000 < before - store.version_count() && settled == state_hash_of(&store));
     store.each_value(|_| values += 1);
     while !store.is_swept() {

@@ -107,7 +107,8 @@ impl Run {
     fn pull(&mut self, id: WatcherId, limit: PullLimit) -> bool {
         let before = self.expected[&id].next;
         let model = &self.pair.model;
-        let (head, compacted) = (model.revision, model.compacted);
+        let head = model.revision;
+        let compacted = model.compacted;
         let was_synced = self.watchers.synced(id);
         match self.watchers.pull(id, &self.pair.store, limit) {
             Pull::Batch(batch) => {
@@ -281,7 +282,9 @@ proptest! {
 fn without_watchers_the_ring_keeps_some_thousand_events() {
     let mut store = Store::new();
     let mut watchers = Watchers::new(store.revision(), 32_768);
-    let (key, value, lease) = (Key::from(&b"k"[..]), ValueRef::EMPTY, LeaseId::NONE);
+    let key = Key::from(&b"k"[..]);
+    let value = ValueRef::EMPTY;
+    let lease = LeaseId::NONE;
     let put = Put { key: key.clone(), value, lease, prev_kv: false, ignore_value: false, ignore_lease: false };
     for index in 1..=5_000 {
         let outcome = store.apply(index, 1, &Command::Put(put.clone()), &Pool::default());
@@ -299,9 +302,12 @@ fn without_watchers_the_ring_keeps_some_thousand_events() {
 fn a_watcher_of_a_quiet_key_resumes_from_its_history_and_continues_in_the_ring() {
     let mut store = Store::new();
     let mut watchers = Watchers::new(store.revision(), 32_768);
-    let (quiet, busy) = (Key::from(&b"quiet"[..]), Key::from(&b"busy"[..]));
+    let quiet = Key::from(&b"quiet"[..]);
+    let busy = Key::from(&b"busy"[..]);
     let put = |store: &mut Store, watchers: &mut Watchers, key: &Key| {
-        let (key, value, lease) = (key.clone(), ValueRef::EMPTY, LeaseId::NONE);
+        let key = key.clone();
+        let value = ValueRef::EMPTY;
+        let lease = LeaseId::NONE;
         let put = Put { key, value, lease, prev_kv: false, ignore_value: false, ignore_lease: false };
         let outcome = store.apply(store.applied().0 + 1, 1, &Command::Put(put), &Pool::default());
         watchers.publish(&outcome.ok().and_then(|outcome| outcome.events).expect("a put is an event"));
@@ -309,7 +315,8 @@ fn a_watcher_of_a_quiet_key_resumes_from_its_history_and_continues_in_the_ring()
     put(&mut store, &mut watchers, &quiet);
     (0..1_000).for_each(|_| put(&mut store, &mut watchers, &busy));
     let now = WatchSpec::from_now(Interval { start: quiet.clone(), end: End::Single });
-    let (id, limit) = (watchers.create(WatchSpec { start_revision: 2, ..now }), PullLimit { events: 9, bytes: 99 });
+    let id = watchers.create(WatchSpec { start_revision: 2, ..now });
+    let limit = PullLimit { events: 9, bytes: 99 };
     put(&mut store, &mut watchers, &quiet);
     assert_eq!(
         watchers.pull_recent(id, store.compacted(), limit),

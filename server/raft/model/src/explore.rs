@@ -30,7 +30,8 @@ impl Model for Scope {
     }
 
     fn step(&self, world: &World, action: Action) -> Result<Option<World>, String> {
-        let (mut successor, mut outcome) = (world.clone(), Outcome::default());
+        let mut successor = world.clone();
+        let mut outcome = Outcome::default();
         successor.act(self, action, &mut outcome);
         outcome.violation.map_or(Ok(()), Err)?;
         Ok(Some(successor).filter(|successor| !world.includes(successor)))

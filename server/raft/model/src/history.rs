@@ -106,7 +106,8 @@ impl History {
 
     /// Checks the properties after a step has changed `members[at]`.
     pub fn changed(&mut self, members: &[Arc<Member>], at: usize, consequences_only: bool) -> CheckResult {
-        let (id, member) = (NodeId(at as u64 + 1), &members[at]);
+        let id = NodeId(at as u64 + 1);
+        let member = &members[at];
         self.commits(id, &member.raft)?;
         if member.role() == Role::Leader {
             let first = *self.leaders.entry(member.term()).or_insert(id);
@@ -204,13 +205,15 @@ fn check_configuration(id: NodeId, member: &Member) -> CheckResult {
     let older = &older.unwrap_or(&member.disk.snapshot).configuration;
     let newest = configs.next_back().unwrap_or(older);
     require(raft.configuration() == newest, || {
-        let (ours, newest) = (show::configuration(raft.configuration()), show::configuration(newest));
+        let ours = show::configuration(raft.configuration());
+        let newest = show::configuration(newest);
         format!("n{id} uses configuration {ours}, but the newest in its log is {newest}")
     })
 }
 
 fn logs_match((a_id, a): (NodeId, &Raft), (b_id, b): (NodeId, &Raft)) -> CheckResult {
-    let (first, last) = (a.first_index().max(b.first_index()), a.last_index().min(b.last_index()));
+    let first = a.first_index().max(b.first_index());
+    let last = a.last_index().min(b.last_index());
     let mut agree = None;
     for index in (first.0..=last.0).rev().map(Index) {
         if a.term_at(index) == b.term_at(index) {

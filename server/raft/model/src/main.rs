@@ -45,7 +45,9 @@ fn main() -> ExitCode {
 }
 
 fn parse(arguments: &[String]) -> Option<(Vec<Scope>, Limits)> {
-    let (mut limits, mut scopes, mut allowed) = (EVERYTHING, Vec::new(), Vec::new());
+    let mut limits = EVERYTHING;
+    let mut scopes = Vec::new();
+    let mut allowed = Vec::new();
     for pair in arguments.chunks(2) {
         let [option, value] = pair else { return None };
         match option.as_str() {

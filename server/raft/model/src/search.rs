@@ -89,7 +89,8 @@ impl<A: Copy> Path<A> {
 /// Explores the states of `model` until it finds a violation, reaches a limit or has seen them all.
 pub fn search<M: Model>(model: &M, limits: Limits) -> Report {
     let began = Instant::now();
-    let (mut seen, mut level) = (Seen::default(), Vec::new());
+    let mut seen = Seen::default();
+    let mut level = Vec::new();
     let mut report = Report {
         states: 1,
         transitions: 0,

@@ -77,7 +77,8 @@ pub fn packet(packet: &Packet) -> String {
 fn body(body: &Body) -> String {
     match body {
         Body::VoteRequest { pre_vote, last_index, last_term, force } => {
-            let (kind, forced) = (if *pre_vote { "pre-vote?" } else { "vote?" }, if *force { ", forced" } else { "" });
+            let kind = if *pre_vote { "pre-vote?" } else { "vote?" };
+            let forced = if *force { ", forced" } else { "" };
             format!("{kind} my log ends at {last_index}@{last_term}{forced}")
         }
         Body::VoteResponse { pre_vote, granted } => {

@@ -413,7 +413,8 @@ impl Step<'_> {
                 self.outcome.record_check(self.history.read_ended(id, read));
             }
             for peer in ready.snapshots_wanted {
-                let (term, meta) = (member.term(), member.snapshot());
+                let term = member.term();
+                let meta = member.snapshot();
                 self.send(id, peer, Message { term, body: Body::Snapshot { meta } }, member);
             }
         }

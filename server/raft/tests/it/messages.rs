@@ -119,7 +119,9 @@ fn entry_of_the_same_term_with_another_payload_is_a_conflict() {
         let mut raft = follower(config());
         append(&mut raft, 3, (0, 0), &[3, 3, 3], commit);
         settle(&mut raft);
-        let (prev_index, prev_term, entries) = (Index(1), Term(3), vec![other.clone()]);
+        let prev_index = Index(1);
+        let prev_term = Term(3);
+        let entries = vec![other.clone()];
         receive(&mut raft, 3, Body::AppendRequest { prev_index, prev_term, entries, commit: Index(0), quiet: false });
         assert_eq!((raft.contradicting_leader(), raft.last_index()), (contradicting, Index(kept)));
     }
@@ -135,7 +137,9 @@ fn entries_that_were_committed_before_a_restart_are_not_replaced() {
             append(&mut raft, 3, (0, 0), &[3, 3, 3], 0);
             settle(&mut raft);
             raft.protect_committed(Index(protected));
-            let (prev_index, prev_term, entries) = (Index(1), Term(3), vec![other.clone()]);
+            let prev_index = Index(1);
+            let prev_term = Term(3);
+            let entries = vec![other.clone()];
             let request = Body::AppendRequest { prev_index, prev_term, entries, commit: Index(0), quiet: false };
             receive(&mut raft, other.term.0, request);
             assert_eq!((raft.contradicting_leader(), raft.last_index()), (contradicting, Index(kept)));
@@ -147,7 +151,8 @@ fn entries_that_were_committed_before_a_restart_are_not_replaced() {
 #[test]
 fn read_index_that_contradicts_committed_entries_confirms_no_read() {
     for (term, index, is_confirmed) in [(3, 4, true), (4, 5, true), (3, 3, false), (4, 4, false)] {
-        let (mut raft, context) = (with_committed_entries(), ReadContext(1));
+        let mut raft = with_committed_entries();
+        let context = ReadContext(1);
         receive(&mut raft, term, Body::Heartbeat { commit: Index(0), round: Round(2) });
         raft.step(Input::Read { context });
         receive(&mut raft, term, Body::ReadResponse { context, index: Index(index) });
@@ -406,7 +411,9 @@ fn leader_sends_acknowledged_entries_again_only_after_repeated_rejections() {
         settle(&mut raft);
     }
     let rejects = |raft: &mut Raft| {
-        let (prev_index, hint_index, hint_term) = (Index(1), Index(0), Term(0));
+        let prev_index = Index(1);
+        let hint_index = Index(0);
+        let hint_term = Term(0);
         receive(raft, 4, Body::AppendRejected { prev_index, hint_index, hint_term, needs_snapshot: false });
         settle(raft).iter().any(|body| matches!(body, Body::AppendRequest { entries, .. } if !entries.is_empty()))
     };

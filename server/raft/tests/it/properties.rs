@@ -18,7 +18,10 @@ fn seeds() -> std::ops::Range<u64> {
 
 #[test]
 fn safety_holds_and_the_cluster_recovers_under_random_schedules() {
-    let (mut commit_index, mut terms, mut reads, mut snapshots) = (0, 0, 0, 0);
+    let mut commit_index = 0;
+    let mut terms = 0;
+    let mut reads = 0;
+    let mut snapshots = 0;
     for seed in seeds() {
         let outcome = schedule::run(Plan::new(seed));
         assert_eq!(outcome.violation, None, "replay with RAFT_SEEDS={seed}..{}", seed + 1);
@@ -36,7 +39,9 @@ fn safety_holds_and_the_cluster_recovers_under_random_schedules() {
 
 #[test]
 fn safety_holds_and_the_cluster_recovers_under_membership_changes() {
-    let (mut commit_index, mut configurations, mut snapshots) = (0, 0, 0);
+    let mut commit_index = 0;
+    let mut configurations = 0;
+    let mut snapshots = 0;
     for seed in seeds() {
         let outcome = schedule::run(Plan { changes: true, steps: 4000, ..Plan::new(seed) });
         assert_eq!(outcome.violation, None, "replay with RAFT_SEEDS={seed}..{}", seed + 1);

@@ -168,7 +168,8 @@ impl Script {
             }
             "release" => cluster.packets.extend(self.delayed.drain(..)),
             "partition" => {
-                let (inside, all) = (ids(1), cluster.ids());
+                let inside = ids(1);
+                let all = cluster.ids();
                 for &one in &inside {
                     for &other in all.iter().filter(|other| !inside.contains(other)) {
                         self.cut.extend([(one, other), (other, one)]);
@@ -313,7 +314,8 @@ fn show_packet(packet: &Packet) -> String {
     let Packet { from, to, message: Message { term, body } } = packet;
     let body = match body {
         Body::VoteRequest { pre_vote, last_index, last_term, force } => {
-            let (kind, forced) = (if *pre_vote { "pre-vote?" } else { "vote?" }, if *force { " forced" } else { "" });
+            let kind = if *pre_vote { "pre-vote?" } else { "vote?" };
+            let forced = if *force { " forced" } else { "" };
             format!("{kind} last {last_index}@{last_term}{forced}")
         }
         Body::VoteResponse { pre_vote, granted } => {

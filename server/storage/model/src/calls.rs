@@ -67,7 +67,8 @@ impl Store {
                     return Err(self.fail(libc::ENOSPC));
                 }
                 self.last_ino += 1;
-                let (ino, seq) = (Ino(self.last_ino), self.next_seq());
+                let ino = Ino(self.last_ino);
+                let seq = self.next_seq();
                 self.inodes.insert(ino, Inode::default());
                 self.names.change(seq, NameChange::Link { path: path.to_owned(), target: Target::File(ino) });
                 ino
@@ -126,7 +127,8 @@ impl Store {
     /// Renames a file, replacing the target.
     pub fn rename(&mut self, epoch: u64, from: &str, to: &str) -> io::Result<()> {
         self.enter(epoch)?;
-        let (from, to) = (normal(from), normal(to));
+        let from = normal(from);
+        let to = normal(to);
         let target @ Target::File(_) = self.names.get(from).ok_or(io::ErrorKind::NotFound)? else {
             return Err(io::ErrorKind::Unsupported.into());
         };

@@ -206,7 +206,8 @@ mod tests {
     #[test]
     fn pages_kept_together_part_again_at_the_next_write() {
         let page = PAGE_BYTES as usize;
-        let (mut view, mut durable) = (Image::default(), Image::default());
+        let mut view = Image::default();
+        let mut durable = Image::default();
         view.write(0, &vec![7; 2 * page + 10]);
         durable.write(0, &vec![7; 2 * page + 10]);
         durable.write(PAGE_BYTES, b"other");

@@ -51,7 +51,8 @@ impl Change {
             self.land(durable);
             return false;
         };
-        let (mut at, mut torn) = (0, false);
+        let mut at = 0;
+        let mut torn = false;
         while at < data.len() {
             let place = lands_at + at as u64;
             let count = ((SECTOR_BYTES - place % SECTOR_BYTES) as usize).min(data.len() - at);

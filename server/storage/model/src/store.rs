@@ -219,7 +219,8 @@ impl Store {
     /// exist.
     pub fn move_file(&mut self, from: &str, to: &str) {
         let Some(ino) = self.file_of(from) else { return };
-        let (seq, dir) = (self.next_seq(), parent(to));
+        let seq = self.next_seq();
+        let dir = parent(to);
         self.names
             .change(seq, NameChange::Rename { from: from.to_owned(), to: to.to_owned(), target: Target::File(ino) });
         self.names.sync(dir, seq);

@@ -140,7 +140,9 @@ fn a_prefix_keeps_the_oldest_writes_of_the_whole_disk() {
 
 #[test]
 fn a_torn_write_lands_sector_by_sector() {
-    let (mut whole, mut lost, mut torn) = (0, 0, 0);
+    let mut whole = 0;
+    let mut lost = 0;
+    let mut torn = 0;
     for seed in 0..60 {
         let mut bench = Bench::new(seed);
         bench.store.set_len(&bench.file.clone(), 4096).unwrap();
@@ -223,7 +225,8 @@ fn a_process_has_a_limited_number_of_files_open() {
 #[test]
 fn handles_of_a_dead_process_change_nothing() {
     let mut bench = Bench::new(1);
-    let (old, id) = (bench.file.clone(), bench.store.begin_sync(bench.now, &bench.file).unwrap());
+    let old = bench.file.clone();
+    let id = bench.store.begin_sync(bench.now, &bench.file).unwrap();
     bench.crash(Crash::Kill);
     assert!(bench.store.write(&old, 0, Bytes::from_static(b"late")).is_err());
     assert!(bench.store.read(&old, 0, &mut []).is_err());
@@ -389,7 +392,8 @@ fn damage_stays_and_hits_what_was_written() {
 fn a_sync_waits_for_the_bytes_that_were_written_before_it() {
     let mut bench = Bench::new(1);
     bench.store.limit_bandwidth(Some(1_000));
-    let (start, other) = (bench.now, bench.store.open(0, "wal/2", OpenMode::Create).unwrap());
+    let start = bench.now;
+    let other = bench.store.open(0, "wal/2", OpenMode::Create).unwrap();
     bench.store.queue_writeback(start, &other, 2_000);
     bench.store.queue_writeback(start, &bench.file, 1_000);
     bench.store.queue_writeback(start, &other, 5_000);

@@ -72,7 +72,8 @@ impl Tree {
 
     /// Simulates a power loss. `keep` decides for each unsynced change whether it survives.
     pub fn lose_power(&self, keep: &dyn Fn() -> bool) {
-        let (state, mut lost) = (&mut *self.state(), BTreeSet::new());
+        let state = &mut *self.state();
+        let mut lost = BTreeSet::new();
         for change in std::mem::take(&mut state.pending) {
             match change.iter().all(|(entry, _)| !lost.contains(entry)) && keep() {
                 true => apply(&mut state.durable, &change),
@@ -199,7 +200,8 @@ impl State {
         if let Node::File { view, durable } = &mut self.nodes[inode] {
             durable.clone_from(view);
         }
-        let (mut entries, mut covered) = (BTreeSet::new(), Vec::new());
+        let mut entries = BTreeSet::new();
+        let mut covered = Vec::new();
         for at in (0..self.pending.len()).rev() {
             if self.pending[at].iter().any(|(entry, _)| entry.0 == inode || entries.contains(entry)) {
                 entries.extend(self.pending[at].iter().map(|(entry, _)| entry.clone()));

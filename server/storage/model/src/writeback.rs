@@ -44,7 +44,8 @@ impl Store {
     /// Applies the current bandwidth to the bytes that were queued at the bandwidth `before`. The order of all
     /// completions is preserved.
     pub(super) fn rescale_writeback(&mut self, now: Duration, before: Option<u64>) {
-        let (after, idle_at) = (self.bandwidth(), self.idle_at);
+        let after = self.bandwidth();
+        let idle_at = self.idle_at;
         let Some(before) = before.filter(|_| now < idle_at) else { return };
         let rescale = |time: &mut Duration| {
             let writing = (*time).min(idle_at).saturating_sub(now);

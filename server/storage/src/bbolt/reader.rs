@@ -124,7 +124,9 @@ impl Meta {
 impl<'a> Reader<'a> {
     /// Opens a file and selects its current meta page.
     pub fn open(source: &'a dyn Source) -> Result<Reader<'a>, ReadError> {
-        let (mut metas, len, has) = (Vec::<Meta>::new(), HEADER + META + 8, source.size());
+        let mut metas = Vec::<Meta>::new();
+        let len = HEADER + META + 8;
+        let has = source.size();
         for at in [0].into_iter().chain(PAGE_SIZES.map(|power| 1 << power)).filter(|at| at + len as u64 <= has) {
             // Once the page size is known, look only at page 1. Later pages hold user values, which could imitate a
             // meta page.
@@ -148,7 +150,8 @@ impl<'a> Reader<'a> {
 
     /// Returns the buckets, sorted by name. Call it only once, because a page that is visited again counts as corrupt.
     pub fn buckets(&mut self) -> Result<Vec<Bucket>, ReadError> {
-        let (mut rows, mut buckets) = (self.walk(self.meta.root.clone(), IS_BUCKET)?, Vec::new());
+        let mut rows = self.walk(self.meta.root.clone(), IS_BUCKET)?;
+        let mut buckets = Vec::new();
         while let Some((name, top)) = rows.next_row()? {
             buckets.push(Bucket { name, top });
         }
@@ -199,7 +202,8 @@ impl<'a> Reader<'a> {
 
     /// Reads `count` pages. While the requests are sequential, each system call reads twice as much as the last.
     fn read(&mut self, page: u64, count: u64) -> Result<Bytes, ReadError> {
-        let (start, len) = (page * self.meta.page_bytes, count * self.meta.page_bytes);
+        let start = page * self.meta.page_bytes;
+        let len = count * self.meta.page_bytes;
         let buffered = self.buffer_start..=self.buffer_start + self.buffer.len() as u64;
         if !buffered.contains(&start) || !buffered.contains(&(start + len)) {
             let ahead = if buffered.contains(&start) { READ_AHEAD_MAX.min(2 * self.buffer.len() as u64) } else { 0 };
@@ -226,7 +230,8 @@ impl Rows<'_, '_> {
     fn seek(&mut self, from: &[u8]) -> Result<(), ReadError> {
         while self.path.len() < DEPTH_MAX {
             let node = self.path.last_mut().expect("a new cursor is at the root");
-            let (kind, count) = ((&node.bytes[8..]).get_u16_le(), (&node.bytes[10..]).get_u16_le());
+            let kind = (&node.bytes[8..]).get_u16_le();
+            let count = (&node.bytes[10..]).get_u16_le();
             let is_before = |element: &usize| node.key(*element, kind == KIND_LEAF).is_some_and(|key| key < from);
             let before = (0..count.into()).take_while(is_before).count();
             node.next = before;
@@ -243,7 +248,9 @@ impl Rows<'_, '_> {
     /// Returns the next key and its value.
     pub fn next_row(&mut self) -> Result<Option<(Bytes, Bytes)>, ReadError> {
         while let Some(node) = self.path.last_mut() {
-            let (page, kind, count) = (node.page, (&node.bytes[8..]).get_u16_le(), (&node.bytes[10..]).get_u16_le());
+            let page = node.page;
+            let kind = (&node.bytes[8..]).get_u16_le();
+            let count = (&node.bytes[10..]).get_u16_le();
             let damaged = |what| ReadError::Damaged(page, what);
             if ![KIND_LEAF, KIND_BRANCH].contains(&kind) {
                 return Err(damaged("it is neither a leaf nor a branch"));

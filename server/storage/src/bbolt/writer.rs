@@ -129,7 +129,8 @@ impl Writer {
     }
 
     fn close_leaf(&mut self) {
-        let (mut elements, mut data_at) = (Vec::new(), self.rows.len() * ELEMENT);
+        let mut elements = Vec::new();
+        let mut data_at = self.rows.len() * ELEMENT;
         for (key, value) in &self.rows {
             let fields = [data_at - elements.len(), *key, *value];
             elements.put_u32_le(if self.is_root { IS_BUCKET } else { 0 });
@@ -157,7 +158,8 @@ impl Writer {
     }
 
     fn close_branch(&mut self, level: usize, children: &[(Vec<u8>, u64)]) {
-        let (mut elements, mut keys) = (Vec::new(), Vec::new());
+        let mut elements = Vec::new();
+        let mut keys = Vec::new();
         for (place, (key, page)) in children.iter().enumerate() {
             elements.put_u32_le(((children.len() - place) * ELEMENT + keys.len()) as u32);
             elements.put_u32_le(key.len() as u32);
@@ -169,7 +171,8 @@ impl Writer {
     }
 
     fn page(&mut self, kind: u16, elements: usize, body: [&[u8]; 2]) -> u64 {
-        let (number, used) = (self.pages, HEADER + body[0].len() + body[1].len() + std::mem::take(&mut self.omitted));
+        let number = self.pages;
+        let used = HEADER + body[0].len() + body[1].len() + std::mem::take(&mut self.omitted);
         self.out.put_u64_le(number);
         self.out.put_u16_le(kind);
         self.out.put_u16_le(u16::try_from(elements).expect("a node has fewer than 65,536 elements"));

@@ -73,7 +73,8 @@ impl HotValues {
 
     /// Records that a value was read from the WAL, and caches a copy if it is admitted.
     pub fn offer(&mut self, key: Key, value: &[u8]) {
-        let (slots, mixed) = (self.limit_bytes / BYTES_PER_FINGERPRINT / 2, hash(number(key)));
+        let slots = self.limit_bytes / BYTES_PER_FINGERPRINT / 2;
+        let mixed = hash(number(key));
         if slots == 0 {
             return;
         }
@@ -154,7 +155,8 @@ mod tests {
     /// Reads `count` values of a segment, and returns the number of hits.
     fn scan(cache: &mut HotValues, segment: u32, count: u32) -> usize {
         let is_hit = |number: &u32| {
-            let (key, value) = ((segment, number * 4_100), [*number as u8; 4_000]);
+            let key = (segment, number * 4_100);
+            let value = [*number as u8; 4_000];
             let found = cache.get_all([key].into_iter()).remove(0).inspect(|found| assert_eq!(found[..], value));
             if found.is_none() {
                 cache.offer(key, &value);

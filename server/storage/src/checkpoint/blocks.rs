@@ -153,7 +153,11 @@ impl Block {
     pub(super) fn find(bytes: &[u8], salt: u64) -> Option<(u32, usize, Option<Block>)> {
         let mut fields = bytes.strip_prefix(&MAGIC.to_le_bytes())?;
         let mut field = || take_u32(&mut fields);
-        let (crc, number, kind, _records, length) = (field()?, field()?, field()?, field()?, field()?);
+        let crc = field()?;
+        let number = field()?;
+        let kind = field()?;
+        let _records = field()?;
+        let length = field()?;
         let whole = bytes.get(..HEADER + length as usize).filter(|whole| block_crc(salt, &whole[8..]) == crc)?;
         let records =
             (kind == u32::from(KIND_DATA)).then(|| Block { payload: Bytes::copy_from_slice(&whole[HEADER..]) });

@@ -84,7 +84,8 @@ impl CheckpointHeader {
         }
         let mut number = || take_u64(&mut bytes).ok_or(SHORT);
         let identity = Identity { cluster_id: number()?, member_id: number()? };
-        let (index, term) = (Index(number()?), Term(number()?));
+        let index = Index(number()?);
+        let term = Term(number()?);
         let segment = take_u32(&mut bytes).ok_or(SHORT)?;
         Ok(CheckpointHeader { format, identity, start: LogStart { segment, index, term } })
     }

@@ -50,7 +50,9 @@ impl Remains {
         let file = disk.open(&name, OpenMode::Read).await.map_err(CheckpointError::io(&name, "opening"))?;
         let bytes = read_past_errors(&*file).await.map_err(CheckpointError::io(&name, "reading"))?;
         let mut remains = Remains { file: name, header: None, parts: Vec::new(), is_intact: true };
-        let (mut at, mut previous_end, mut next_number) = (0, 0, 0);
+        let mut at = 0;
+        let mut previous_end = 0;
+        let mut next_number = 0;
         while at < bytes.len() {
             let mut found = Block::find(&bytes[at..], index.0).filter(|(number, ..)| next_number <= *number);
             remains.is_intact &= found.is_some();

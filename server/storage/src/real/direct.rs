@@ -50,7 +50,8 @@ impl DirectWriter {
 /// This only gives the device a head start. The sync that follows reports any error.
 #[allow(unsafe_code, reason = "no library that this crate uses has the call")]
 fn start_writeback(file: &fs::File, range: Range<u64>) {
-    let (offset, len) = (range.start.cast_signed(), (range.end - range.start).cast_signed());
+    let offset = range.start.cast_signed();
+    let len = (range.end - range.start).cast_signed();
     // SAFETY: the call takes no pointer, and the descriptor is open.
     unsafe { libc::sync_file_range(file.as_raw_fd(), offset, len, libc::SYNC_FILE_RANGE_WRITE) };
 }
@@ -59,9 +60,11 @@ fn start_writeback(file: &fs::File, range: Range<u64>) {
 fn cached_reads_see_each_sector_and_a_near_one_is_left_to_the_caller() {
     // Unlike the temporary directory, the build directory is hardly ever in memory.
     let dir = std::env::current_exe().unwrap().with_file_name("");
-    let (file, offset) = (Arc::new(tempfile::tempfile_in(dir).unwrap()), 2 * UNIT_BYTES_MAX);
+    let file = Arc::new(tempfile::tempfile_in(dir).unwrap());
+    let offset = 2 * UNIT_BYTES_MAX;
     file.write_all_at(&vec![0; offset as usize + SECTOR_BYTES], 0).unwrap();
-    let (mut writer, mut read) = (DirectWriter::default(), [0; SECTOR_BYTES]);
+    let mut writer = DirectWriter::default();
+    let mut read = [0; SECTOR_BYTES];
     for byte in 1..4 {
         let is_written = writer.write(&file, 0..512, offset, &[byte; SECTOR_BYTES]).unwrap();
         file.read_exact_at(&mut read, offset).unwrap();

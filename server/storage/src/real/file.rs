@@ -101,7 +101,8 @@ impl Inner {
     #[cfg(target_os = "linux")]
     fn try_read(&self, offset: u64, buffer: &mut [u8]) -> bool {
         use rustix::io::{ReadWriteFlags, preadv2};
-        let (len, range) = (buffer.len(), offset..offset.saturating_add(buffer.len() as u64));
+        let len = buffer.len();
+        let range = offset..offset.saturating_add(buffer.len() as u64);
         // The kernel reads from the file position if the offset is -1.
         offset != u64::MAX
             && !self.queued().iter().any(|other| overlap(other, &range))
@@ -136,7 +137,8 @@ impl RealFile {
         work: impl FnOnce(&Arc<fs::File>) -> io::Result<()> + Send + 'static,
     ) -> Pending {
         self.inner.queued().push(range.clone());
-        let (shared, inner) = (self.shared.clone(), self.inner.clone());
+        let shared = self.shared.clone();
+        let inner = self.inner.clone();
         let job = move || {
             let result = work(&inner.file);
             inner.done(&range);
@@ -335,7 +337,8 @@ mod tests {
     fn a_read_that_waits_for_a_queued_write_is_woken() {
         let inner = Inner::new(tempfile::tempfile().unwrap());
         inner.queued().push(0..9);
-        let (reader, (settled, is_settled)) = (inner.clone(), std::sync::mpsc::channel());
+        let reader = inner.clone();
+        let (settled, is_settled) = std::sync::mpsc::channel();
         std::thread::spawn(move || {
             reader.settle(&(8..20));
             settled.send(())
@@ -349,8 +352,10 @@ mod tests {
     fn reserved_space_is_allocated_and_reads_as_zeros_around_later_writes() {
         use evenkeel_storage_fixtures::run;
         use std::os::unix::fs::MetadataExt;
-        let (dir, mut expected) = (tempfile::tempdir().unwrap(), vec![0; 1 << 20]);
-        let (disk, path) = (RealDisk::open(dir.path(), false).unwrap(), dir.path().join("file"));
+        let dir = tempfile::tempdir().unwrap();
+        let mut expected = vec![0; 1 << 20];
+        let disk = RealDisk::open(dir.path(), false).unwrap();
+        let path = dir.path().join("file");
         let file = RealFile::new(disk.shared.clone(), fs::File::create(&path).unwrap(), false);
         run(file.reserve_and_sync(0, expected.clone().into())).unwrap();
         assert!(1 << 20 <= 512 * path.metadata().unwrap().blocks());
@@ -361,7 +366,8 @@ mod tests {
 
     #[test]
     fn a_slow_read_that_is_given_up_leaves_the_queue() {
-        let (dir, file) = (tempfile::tempdir().unwrap(), tempfile::tempfile().unwrap());
+        let dir = tempfile::tempdir().unwrap();
+        let file = tempfile::tempfile().unwrap();
         let disk = RealDisk::open(dir.path(), true).unwrap();
         let (reply, awaited) = oneshot::channel();
         let reads = Reads {

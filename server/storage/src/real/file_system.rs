@@ -111,7 +111,8 @@ impl FileSystem for RealFileSystem {
     }
 
     fn give_to_owner(&self, tree: &Path, model: &Path) -> io::Result<()> {
-        let (owner, found) = (model.metadata()?, tree.symlink_metadata()?);
+        let owner = model.metadata()?;
+        let found = tree.symlink_metadata()?;
         if found.uid() == 0 && owner.uid() != 0 {
             lchown(tree, Some(owner.uid()), Some(owner.gid()))?;
         }

@@ -216,7 +216,8 @@ mod tests {
 
     #[test]
     fn the_disk_is_stalled_only_while_a_wait_lasts_long() {
-        let (waits, pause) = (DiskWaits::default(), std::time::Duration::from_micros(2 * STALL_MICROS));
+        let waits = DiskWaits::default();
+        let pause = std::time::Duration::from_micros(2 * STALL_MICROS);
         let wait = waits.begin();
         thread::sleep(pause);
         let later = waits.begin();

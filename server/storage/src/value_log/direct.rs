@@ -62,7 +62,9 @@ impl ValueLog {
         out: &mut Vec<u8>,
         mut before: impl FnMut(usize, &mut Vec<u8>),
     ) -> Vec<(usize, Range<usize>)> {
-        let (sources, mut gaps, mut read) = (self.sources(wanted), Vec::new(), Vec::with_capacity(wanted.len()));
+        let sources = self.sources(wanted);
+        let mut gaps = Vec::new();
+        let mut read = Vec::with_capacity(wanted.len());
         for (number, (ValueRequest { place, crc }, source)) in wanted.iter().zip(&sources).enumerate() {
             before(number, out);
             if let Some(value) = source.as_ref().and_then(Source::in_memory) {

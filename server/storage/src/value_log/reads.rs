@@ -222,7 +222,8 @@ impl ValueLog {
     fn recall(&self, wanted: &[ValueRequest], purpose: Purpose) -> (ValueBatch, Vec<Missing>) {
         let count = wanted.len();
         let mut gathered = ValueBatch { buffers: vec![(Bytes::new(), true)], found: Vec::with_capacity(count) };
-        let (memory, mut missing) = ((purpose != Purpose::Verify).then(|| self.in_memory()), Vec::new());
+        let memory = (purpose != Purpose::Verify).then(|| self.in_memory());
+        let mut missing = Vec::new();
         for (number, &value) in wanted.iter().enumerate() {
             let mut found = [0; 3];
             if 0 < value.place.len {

@@ -89,7 +89,8 @@ impl Dump {
         let at = ValueLocation { segment: reader.header().segment, offset: reader.offset(), len: 0 };
         let end = EndRecord::read(&*self.disk, reader.header().identity).await?;
         Ok(end.filter(|end| (at.segment, at.offset) < (end.segment, end.durable)).map(|end| {
-            let (file, offset) = (segment::path(end.segment), end.durable);
+            let file = segment::path(end.segment);
+            let offset = end.durable;
             let what = format!("the readable data ends here, but the WAL was durable up to offset {offset} of {file}");
             (at, reader.damaged(at.offset, what))
         }))
@@ -128,7 +129,8 @@ impl Dump {
 
     async fn begin(&mut self, segment: u32) -> Result<(), WalError> {
         self.finished = None;
-        let (name, at) = (segment::path(segment), ValueLocation { segment, offset: 0, len: 0 });
+        let name = segment::path(segment);
+        let at = ValueLocation { segment, offset: 0, len: 0 };
         let file = self.disk.open(&name, OpenMode::Read).await.map_err(WalError::io(&name, "opening"))?;
         let (mut header, chain, len) = match segment::read_header(&*file, &name, segment).await {
             Ok(found) => found,

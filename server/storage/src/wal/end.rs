@@ -99,12 +99,15 @@ impl EndRecord {
         }
         let flags = take_u32(fields)?;
         let owner = Identity { cluster_id: take_u64(fields)?, member_id: take_u64(fields)? };
-        let (segment, durable, in_flight) = (take_u32(fields)?, take_u32(fields)?, take_u32(fields)?);
+        let segment = take_u32(fields)?;
+        let durable = take_u32(fields)?;
+        let in_flight = take_u32(fields)?;
         take_u32(fields)?;
         let position =
             |fields: &mut &[u8]| Some(Position { term: Term(take_u64(fields)?), index: Index(take_u64(fields)?) });
         let last = position(fields)?;
-        let (term, vote) = (Term(take_u64(fields)?), take_u64(fields)?);
+        let term = Term(take_u64(fields)?);
+        let vote = take_u64(fields)?;
         let hard_state = HardState { term, vote: (vote != 0).then_some(NodeId(vote)) };
         let missing = MissingEntries { last: position(fields)?, is_certain: flags & FLAG_LOSS_IS_CERTAIN != 0 };
         let missing = (missing.last != Position::default()).then_some(missing);

@@ -45,7 +45,8 @@ async fn lacks(segment: &Opened, value: ValueRequest) -> bool {
 impl Survey {
     /// Fails if a segment is missing or is an outdated copy. `last_value` is the last value that the checkpoint needs from it.
     pub async fn check_segment(&self, last_value: ValueRequest) -> Result<(), WalError> {
-        let (number, offset) = (last_value.place.segment, last_value.place.offset.into());
+        let number = last_value.place.segment;
+        let offset = last_value.place.offset.into();
         if self.listing.segments.binary_search(&number).is_err() {
             return Err(WalError::MissingSegment { file: segment::path(number) });
         }

@@ -35,7 +35,8 @@ pub(crate) fn mismatch(fs: &dyn FileSystem, root: &Path, dir: &Path, check_end: 
     if !check_end {
         return None;
     }
-    let (bytes, mut offset) = (fs.read(&path, end.durable.into()).ok()?, SECTOR as usize);
+    let bytes = fs.read(&path, end.durable.into()).ok()?;
+    let mut offset = SECTOR as usize;
     while let Some(sector) = bytes.get(offset..offset + BATCH_HEADER as usize)
         && let Some((batch, _)) = BatchHeader::decode(sector, header.seed, header.segment, offset as u32)
     {

@@ -37,7 +37,8 @@ impl Wal {
 async fn rewrite(file: &dyn File, old: SegmentHeader, identity: Identity, previous_chain: u32) -> io::Result<u32> {
     let (sector, mut chain) = SegmentHeader { identity, previous_chain, ..old }.encode();
     file.write_at(0, sector).await?;
-    let (mut offset, trailer) = (u64::from(SECTOR), u64::from(old.file_bytes - SECTOR));
+    let mut offset = u64::from(SECTOR);
+    let trailer = u64::from(old.file_bytes - SECTOR);
     while offset < trailer {
         let bytes = read_at(file, offset..offset + u64::from(BATCH_HEADER)).await?;
         let Some((batch, _)) = BatchHeader::decode(&bytes, old.seed, old.segment, offset as u32) else { break };

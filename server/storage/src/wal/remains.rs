@@ -72,7 +72,8 @@ impl Remains {
             trailer: None,
         };
         for segment in segments {
-            let (name, used) = (segment::path(segment), u32::MAX);
+            let name = segment::path(segment);
+            let used = u32::MAX;
             let entry = SegmentEntry {
                 file: None,
                 given_up: None,
@@ -133,7 +134,8 @@ impl Remains {
     }
 
     fn scan(&mut self, segment: u32, mut bytes: Vec<u8>) -> Result<(), WalError> {
-        let (name, len) = (segment::path(segment), bytes.len().min(i32::MAX as usize));
+        let name = segment::path(segment);
+        let len = bytes.len().min(i32::MAX as usize);
         // A truncated batch may have lost only its padding.
         bytes.resize(sector_up(len.max(1) as u64) as usize, 0);
         let sector = bytes.first_chunk().expect("there is at least one sector");
@@ -165,7 +167,8 @@ impl Remains {
     }
 
     fn scan_batches(&mut self, segment: u32, seed: u64, bytes: &[u8]) {
-        let (name, mut at) = (segment::path(segment), SECTOR);
+        let name = segment::path(segment);
+        let mut at = SECTOR;
         while (at as usize) < bytes.len() {
             let Some((batch, chain)) = BatchHeader::decode(&bytes[at as usize..], seed, segment, at) else {
                 at += SECTOR;
@@ -174,7 +177,8 @@ impl Remains {
             if batch.previous_chain != self.chain && (segment, at) != (FIRST_SEGMENT, SECTOR) {
                 self.gap(format!("{name}: corrupt before offset {at}"));
             }
-            let (is_intact, rest) = (is_intact(&batch, seed, bytes), &bytes[(at + BATCH_HEADER) as usize..]);
+            let is_intact = is_intact(&batch, seed, bytes);
+            let rest = &bytes[(at + BATCH_HEADER) as usize..];
             for (offset, record) in Records::new(&rest[..rest.len().min(batch.payload_len as usize)]).flatten() {
                 self.add(record, ValueLocation { segment, offset: at + BATCH_HEADER + offset, len: 0 }, is_intact);
             }

@@ -33,13 +33,15 @@ impl Salvage {
     /// Reads what remains of the WAL after a checkpoint, without changing anything.
     pub async fn read(disk: &Arc<dyn Disk>, identity: Identity, start: LogStart) -> Result<Salvage, WalError> {
         let hard_state = HardState { term: start.term, vote: None };
-        let (entries, discarded) = (Vec::new(), Vec::new());
+        let entries = Vec::new();
+        let discarded = Vec::new();
         let mut salvage =
             Salvage { start, hard_state, entries, discarded, highest: start.index, newest_segment: start.segment };
         let mut dump = Dump::open(disk.clone(), start.segment).await?;
         // `is_joined`: the next entry is known to follow the kept ones. `is_leftover`: the current segment remains from
         // an interrupted salvage.
-        let (mut is_joined, mut is_leftover) = (true, false);
+        let mut is_joined = true;
+        let mut is_leftover = false;
         while let Some((at, item)) = dump.next_item().await? {
             is_joined &= at.segment <= salvage.newest_segment + 1;
             salvage.newest_segment = at.segment;
@@ -95,7 +97,8 @@ impl Salvage {
 
     /// Keeps an entry if it certainly follows the kept ones. Returns whether the next one will.
     fn add(&mut self, entry: Entry, is_joined: bool) -> bool {
-        let (checkpoint, last) = (self.start, self.last());
+        let checkpoint = self.start;
+        let last = self.last();
         self.highest = entry.index.max(checkpoint.index);
         self.hard_state = newer_vote(self.hard_state, HardState { term: entry.term, vote: None });
         if entry.index <= checkpoint.index {

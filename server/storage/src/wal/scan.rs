@@ -87,7 +87,9 @@ impl BatchReader {
 
     /// Reads the batch at the reader's position and advances past it.
     pub async fn step(&mut self) -> Result<Step, WalError> {
-        let (at, segment, seed) = (self.offset, self.header.segment, self.header.seed);
+        let at = self.offset;
+        let segment = self.header.segment;
+        let seed = self.header.seed;
         let room = u64::from(self.header.file_bytes - at);
         if room == 0 {
             return Ok(Step::Nothing("the segment is full"));
@@ -148,7 +150,9 @@ impl BatchReader {
     /// Searches after the reader's position for a batch that was written after the data at this position had become
     /// durable. Returns its offset.
     async fn find_later_batch(&mut self) -> Result<Option<u32>, WalError> {
-        let (segment, seed, bad) = (self.header.segment, self.header.seed, self.offset);
+        let segment = self.header.segment;
+        let seed = self.header.seed;
+        let bad = self.offset;
         let mut at = u64::from(bad) + u64::from(SECTOR);
         while at < u64::from(self.header.file_bytes) {
             let sector = self.window(at, u64::from(SECTOR)).await?;
@@ -165,7 +169,8 @@ impl BatchReader {
     /// Moves to the first intact batch header after `offset`, ignoring the checksum chain. Returns false if there is
     /// none.
     pub async fn skip_to_batch_after(&mut self, offset: u32) -> Result<bool, WalError> {
-        let (segment, seed) = (self.header.segment, self.header.seed);
+        let segment = self.header.segment;
+        let seed = self.header.seed;
         for at in (offset + SECTOR..self.header.file_bytes).step_by(SECTOR as usize) {
             let sector = self.window(u64::from(at), u64::from(SECTOR)).await?;
             if let Some((batch, _)) = BatchHeader::decode(sector, seed, segment, at) {
@@ -179,7 +184,9 @@ impl BatchReader {
     /// Returns whether there is an intact batch header of this segment at the reader's position. Headers from an
     /// earlier use of the file do not count.
     pub async fn header_here(&mut self) -> Result<bool, WalError> {
-        let (segment, seed, at) = (self.header.segment, self.header.seed, self.offset);
+        let segment = self.header.segment;
+        let seed = self.header.seed;
+        let at = self.offset;
         if at == self.header.file_bytes {
             return Ok(false);
         }

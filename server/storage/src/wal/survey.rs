@@ -194,7 +194,8 @@ impl Survey {
                 Ok(next) => next,
                 Err(error) => return self.read_to_open_end().await.and(Err(error)),
             };
-            let (end, chain) = (next.header().previous_end, next.header().previous_chain);
+            let end = next.header().previous_end;
+            let chain = next.header().previous_chain;
             while let Some(batch) = self.reader.step_until(end).await? {
                 self.add(&batch)?;
             }
@@ -222,7 +223,9 @@ impl Survey {
 
     /// Reconciles the log with the checkpoint and compares it with the end records.
     async fn conclude(&mut self, unreadable: Option<WalError>) -> Result<(), WalError> {
-        let (identity, seed, end) = (self.options.identity, self.reader.header().seed, self.end());
+        let identity = self.options.identity;
+        let seed = self.reader.header().seed;
+        let end = self.end();
         self.values.set_used(end.0, end.1);
         self.has_partial_batch = self.reader.header_here().await?;
         self.last_logged = (self.log.last(), self.log.last_term());

@@ -349,7 +349,8 @@ fn records<'a>(batch: &Batch<'a>, configs: &'a [Vec<u8>]) -> impl Iterator<Item 
     let Batch { hard_state, snapshot, entries, carries } = *batch;
     let mut configs = configs.iter();
     let entries = entries.iter().map(move |entry| {
-        let (term, index) = (entry.term, entry.index);
+        let term = entry.term;
+        let index = entry.index;
         match &entry.payload {
             Payload::Empty => Record::Entry { term, index, payload: None },
             Payload::Data(data) => Record::Entry { term, index, payload: Some(&data[..]) },

@@ -97,7 +97,8 @@ pub fn place<T>(
     lock: impl Fn(&Path) -> Result<T, OpenError>,
 ) -> Result<Option<T>, LogDirError> {
     let absolute = |dir: &Path| std::path::absolute(dir).map_err(unusable(dir));
-    let (root, wanted) = (absolute(root)?, placement.wal_dir.as_deref().map(absolute).transpose()?);
+    let root = absolute(root)?;
+    let wanted = placement.wal_dir.as_deref().map(absolute).transpose()?;
     let member = Member { fs, inside: root.join(WAL_DIR), root, placement };
     let lock = |dir: &Path| lock(dir).map_err(not_locked);
     // If the directory is in use, that is the most useful error. Otherwise a refusal must not create a lock file.
@@ -206,7 +207,9 @@ impl Member<'_> {
     }
 
     fn check_existing(&self, wanted: Option<&Path>) -> Result<(), LogDirError> {
-        let (fs, inside, link) = (self.fs, &self.inside, self.link());
+        let fs = self.fs;
+        let inside = &self.inside;
+        let link = self.link();
         let is_linked = wanted.map_or(!self.is_linked_by_flag(), |wanted| fs.is_same(inside, wanted));
         let named = wanted.filter(|wanted| !is_linked && has_segments(fs, wanted));
         let place = link.as_ref().unwrap_or(inside);
@@ -285,7 +288,8 @@ impl Member<'_> {
     }
 
     fn link_to(&self, dir: &Path) -> io::Result<()> {
-        let (fs, inside) = (self.fs, &self.inside);
+        let fs = self.fs;
+        let inside = &self.inside;
         if fs.is_same(inside, dir) {
             // The process that created the link may have died before it could sync it.
             return fs.sync(&self.root);

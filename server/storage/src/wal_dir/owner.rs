@@ -59,7 +59,8 @@ pub(super) fn find(fs: &dyn FileSystem, root: &Path, dir: &Path) -> Owner {
         return Owner::Other(parent);
     }
     let [text, guard] = [OWNER_FILE, GUARD_FILE].map(|name| fs.text(&dir.join(name)).unwrap_or_default());
-    let (guard_agrees, is_inside) = (guard == inode(fs, root), path_in_data_dir(fs, root, dir).is_some());
+    let guard_agrees = guard == inode(fs, root);
+    let is_inside = path_in_data_dir(fs, root, dir).is_some();
     let Some(record) = Record::parse(&text) else {
         if guard.is_empty() || guard_agrees || is_inside {
             return Owner::ThisOrNone;

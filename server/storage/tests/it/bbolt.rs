@@ -24,7 +24,8 @@ fn write(buckets: &[Rows]) -> Bytes {
 }
 
 fn read(file: &Bytes) -> Result<Vec<Rows>, ReadError> {
-    let (mut reader, mut all) = (Reader::open(file)?, Vec::new());
+    let mut reader = Reader::open(file)?;
+    let mut all = Vec::new();
     for bucket in reader.buckets()? {
         let mut rows = reader.rows(&bucket)?;
         let rows = std::iter::from_fn(|| rows.next_row().transpose());

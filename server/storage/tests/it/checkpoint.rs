@@ -70,7 +70,8 @@ fn what_was_written_is_read() {
 
 #[test]
 fn crash_at_any_step_leaves_the_old_or_the_new_one() {
-    let (old, new) = (records(1, 200), records(2, 1000));
+    let old = records(1, 200);
+    let new = records(2, 1000);
     let mut seen = [0; 2];
     for fuse in 0..20 {
         for seed in 0..8 {

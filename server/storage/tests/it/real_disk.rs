@@ -79,7 +79,8 @@ fn supports_cached_reads(dir: &tempfile::TempDir) -> bool {
     use rustix::io::{Errno, ReadWriteFlags, preadv2};
     let path = dir.path().join("probe");
     std::fs::write(&path, "x").unwrap();
-    let (file, mut byte) = (std::fs::File::open(path).unwrap(), [0]);
+    let file = std::fs::File::open(path).unwrap();
+    let mut byte = [0];
     preadv2(file, &mut [std::io::IoSliceMut::new(&mut byte)], 0, ReadWriteFlags::NOWAIT) != Err(Errno::OPNOTSUPP)
 }
 
@@ -88,7 +89,8 @@ fn supports_cached_reads(dir: &tempfile::TempDir) -> bool {
 fn a_direct_read_appends_the_right_value_or_reports_a_gap() {
     let dir = tempfile::tempdir().unwrap();
     run(async {
-        let (mut wal, entries) = (Wal::create(open(&dir), options(64 << 10)).await.unwrap(), [entry(1, 1, 4_000, 0)]);
+        let mut wal = Wal::create(open(&dir), options(64 << 10)).await.unwrap();
+        let entries = [entry(1, 1, 4_000, 0)];
         let place = wal.commit(Batch { entries: &entries, ..Batch::default() }).await.unwrap().places[0];
         let right = ValueRequest { place, crc: value_crc(payload(&entries[0])) };
         let elsewhere = |segment, offset| ValueRequest {
@@ -102,8 +104,9 @@ fn a_direct_read_appends_the_right_value_or_reports_a_gap() {
             elsewhere(place.segment + 9, place.offset),
             right,
         ];
-        let (began, is_supported, len) =
-            (std::time::Instant::now(), supports_cached_reads(&dir), place.len as usize + 1);
+        let began = std::time::Instant::now();
+        let is_supported = supports_cached_reads(&dir);
+        let len = place.len as usize + 1;
         // An attempt can fail while the disk is busy with the next segment, or if the page has been evicted.
         loop {
             let mut out = Vec::new();

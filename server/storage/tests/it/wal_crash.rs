@@ -116,7 +116,8 @@ impl Run {
             let vote = Some(NodeId(1 + chance.below(3))).filter(|_| chance.one_in(2));
             batch.hard_state = Some(HardState { term: Term(term), vote });
         }
-        let (low, last) = (self.start.index.0.max(self.model.base.0.0), self.model.last());
+        let low = self.start.index.0.max(self.model.base.0.0);
+        let last = self.model.last();
         let back = if chance.one_in(5) { chance.below(last - low + 1) } else { 0 };
         for n in 0..chance.below(6) {
             self.salt += 1;

@@ -153,7 +153,8 @@ fn cut_or_missing_segment_is_refused() {
 #[test]
 fn swapped_segments_are_refused() {
     let built = build(14);
-    let (one, two) = (built.disk.bytes(&path(1)), built.disk.bytes(&path(2)));
+    let one = built.disk.bytes(&path(1));
+    let two = built.disk.bytes(&path(2));
     built.disk.edit(&path(1), |bytes| *bytes = two);
     built.disk.edit(&path(2), |bytes| *bytes = one);
     expect_damaged(&built.disk, 1, 0);
@@ -199,7 +200,8 @@ fn torn_last_batch_is_repaired_whatever_arrived_of_it() {
         });
         copy.bytes(&path(1))
     };
-    let (from, until) = (512 + 1024, 512 + 1024 + 2560);
+    let from = 512 + 1024;
+    let until = 512 + 1024 + 2560;
     assert_ne!(before[from..until], after[from..until]);
     let trailer = SEGMENT_BYTES as usize - 512;
     assert_eq!(before[until..trailer], after[until..trailer]);

@@ -147,7 +147,8 @@ fn next_segment_is_there_in_time_for_large_entries() {
     let disk = TestDisk::new();
     run(async {
         let mut wal = Wal::create(disk.shared(), options(16 << 20)).await.unwrap();
-        let (mut index, mut dearest) = (0, 0);
+        let mut index = 0;
+        let mut dearest = 0;
         while wal.current_segment() < 3 {
             index += 1;
             let before = disk.changes();
@@ -236,7 +237,8 @@ fn disk_use_is_bounded_when_everything_is_released() {
         for index in 1..=300 {
             append(&mut wal, index, 700).await;
             let values = wal.values();
-            let (start, unused) = (values.log_start(Index(index), Term(1)), values.unused_segments());
+            let start = values.log_start(Index(index), Term(1));
+            let unused = values.unused_segments();
             wal.release(Release { keep_from: Index(index + 1), start, unused: &unused }).await.unwrap();
             assert!(wal.disk_bytes() <= 4 * 8192, "{} bytes", wal.disk_bytes());
             assert!(disk.list("wal").await.unwrap().len() <= 4);

@@ -19,7 +19,8 @@ fn batch(entries: &[Entry]) -> Batch<'_> {
 
 /// Commits entries of 1,000 bytes until one does not fit. Gives that one, and how many went in since the log was short.
 async fn fill(wal: &mut Wal) -> (Entry, usize) {
-    let (mut index, mut since_short) = (wal.last().0, 0);
+    let mut index = wal.last().0;
+    let mut since_short = 0;
     loop {
         index = index.next();
         let next = entry(1, index.0, 1000, 0);
@@ -82,7 +83,8 @@ fn shortage_ends_with_the_first_segment_that_is_freed() {
             wal.commit(batch(&[entry(1, wal.last().0.next().0, 1000, 0)])).await.unwrap();
         }
         let (last, term) = wal.last();
-        let (start, unused) = (wal.values().log_start(last, term), wal.values().unused_segments());
+        let start = wal.values().log_start(last, term);
+        let unused = wal.values().unused_segments();
         let released = wal.release(Release { keep_from: last.next(), start, unused: &unused }).await.unwrap();
         assert!(!released.recycled.is_empty());
         disk.set_full(None);
@@ -116,7 +118,8 @@ fn record_with_a_segment_of_its_own_leaves_nothing_behind_when_that_does_not_fit
     let disk = TestDisk::new();
     run(async {
         let mut wal = Wal::create(disk.shared(), options(SEGMENT_BYTES)).await.unwrap();
-        let (used, long) = (disk.used(), entry(1, 1, 2 * SEGMENT_BYTES as usize, 0));
+        let used = disk.used();
+        let long = entry(1, 1, 2 * SEGMENT_BYTES as usize, 0);
         disk.set_full(Some(ErrorKind::StorageFull));
         let refused = wal.commit(batch(std::slice::from_ref(&long))).await;
         assert!(matches!(refused, Err(WalError::NoRoom { .. })), "{refused:?}");

@@ -76,18 +76,21 @@ fn filled(pattern: &str, random: &mut SplitMix64) -> String {
 #[tokio::test]
 async fn random_calls_of_several_users_are_answered_as_by_etcd() {
     let Some(etcd) = reference("etcd") else { return };
-    let (mut ours, mut theirs, mut clients) = (cluster(1, &[]), cluster(1, &[]), Vec::new());
+    let mut ours = cluster(1, &[]);
+    let mut theirs = cluster(1, &[]);
+    let mut clients = Vec::new();
     theirs.nodes[0].program = etcd;
     let both = [with_users(&mut ours).await, with_users(&mut theirs).await];
     for user in USERS {
         clients.push((user, logged_in(&both[0], user).await, logged_in(&both[1], user).await));
     }
-    let (random, mut denied) = (&mut SplitMix64::seed_from_u64(1), 0);
+    let random = &mut SplitMix64::seed_from_u64(1);
+    let mut denied = 0;
     for number in 0..CALLS {
         let (patterns, callers) =
             if random.random_bool(0.3) { (CHANGES, &clients[..1]) } else { (REQUESTS, &clients[..]) };
-        let (call, (user, ours, theirs)) =
-            (filled(patterns.choose(random).unwrap(), random), callers.choose(random).unwrap());
+        let call = filled(patterns.choose(random).unwrap(), random);
+        let (user, ours, theirs) = callers.choose(random).unwrap();
         let (name, request) = call.split_once(' ').unwrap();
         let answer = ours.call(name, request).await;
         assert_eq!(answer, theirs.call(name, request).await, "call {number}, by {user}: {call}");

@@ -109,7 +109,8 @@ async fn a_member_that_misses_auth_enable_fails_closed_also_after_a_restart() {
 async fn a_full_member_serves_users_until_they_change_and_remembers_that_without_a_leader() {
     let (disk, mut cluster) = with_small_disk();
     let healthy = with_users(&mut cluster).await;
-    let (root, token) = (logged_in(&healthy, "root").await, healthy.token("reader", &password("reader")).await);
+    let root = logged_in(&healthy, "root").await;
+    let token = healthy.token("reader", &password("reader")).await;
     let reader = Rpc::to(&cluster.nodes[2].endpoint).with("token", &token);
     fill(&cluster, &disk, &root).await;
     call(&reader, READ).await.expect("its users are current");

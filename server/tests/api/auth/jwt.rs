@@ -74,11 +74,13 @@ async fn either_system_takes_the_tokens_of_the_other_and_none_signed_with_the_pu
         ("ES512", &rcgen::PKCS_ECDSA_P521_SHA512),
         ("EdDSA", &rcgen::PKCS_ED25519),
     ] {
-        let (keys, key) = (tempfile::tempdir().unwrap(), KeyPair::generate_for(kind).unwrap());
+        let keys = tempfile::tempdir().unwrap();
+        let key = KeyPair::generate_for(kind).unwrap();
         let flag = |option, pem: String| {
             format!("--auth-token=jwt,sign-method={method},{option}={}", file(keys.path(), option, &pem))
         };
-        let (signs, verifies) = (flag("priv-key", key.serialize_pem()), flag("pub-key", key.public_key_pem()));
+        let signs = flag("priv-key", key.serialize_pem());
+        let verifies = flag("pub-key", key.public_key_pem());
         let [mut ours, mut theirs, mut verifier] = [&signs, &signs, &verifies].map(|flag| cluster(1, &[flag]));
         theirs.nodes[0].program = etcd.clone();
         let all = [with_users(&mut ours).await, with_users(&mut theirs).await, with_users(&mut verifier).await];

@@ -58,7 +58,8 @@ async fn leases_end_and_alarms_rise_without_anybodys_name() {
 async fn a_watch_outlives_a_password_but_not_its_permission() {
     let mut cluster = cluster(1, &[]);
     let nobody = with_users(&mut cluster).await;
-    let (root, reader) = (logged_in(&nobody, "root").await, logged_in(&nobody, "reader").await);
+    let root = logged_in(&nobody, "root").await;
+    let reader = logged_in(&nobody, "reader").await;
     let mut watch = reader.open("Watch/Watch", "create_request { key: 'a' }").await.unwrap();
     watch.text().await.unwrap();
     root.script("Auth/UserChangePassword name: 'reader' password: 'another one'\nKV/Put key: 'a' value: 'seen'").await;

@@ -42,7 +42,8 @@ async fn no_password_and_no_token_is_in_any_file_or_log() {
 async fn a_token_ends_with_its_password_its_user_or_authentication() {
     let mut cluster = cluster(1, &[]);
     let nobody = with_users(&mut cluster).await;
-    let (root, mut tokens) = (logged_in(&nobody, "root").await, BTreeSet::new());
+    let root = logged_in(&nobody, "root").await;
+    let mut tokens = BTreeSet::new();
     for change in [
         "Auth/UserChangePassword name: 'reader' password: 'the secret of reader'",
         "Auth/UserDelete name: 'reader'
@@ -120,7 +121,8 @@ async fn guesses_are_limited_and_writes_go_on_meanwhile() {
 async fn a_client_that_retries_an_old_password_does_not_block_the_correct_one() {
     let mut cluster = cluster(1, &[]);
     let nobody = with_users(&mut cluster).await;
-    let (root, old) = (logged_in(&nobody, "root").await, password("reader"));
+    let root = logged_in(&nobody, "root").await;
+    let old = password("reader");
     root.ok("Auth/UserChangePassword", "name: 'reader' password: 'the new secret'").await;
     for _ in 0..5 {
         while log_in(&nobody, "reader", &old).await.unwrap_err() == FAILED {}

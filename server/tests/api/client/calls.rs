@@ -75,7 +75,8 @@ async fn keys_and_transactions_mean_what_their_options_say(server: Server) {
 
 async fn a_member_is_cared_for_through_a_unix_socket(server: Server) {
     let mut cluster = server.cluster(1);
-    let (socket, port) = (format!("unix://{}/socket", cluster.directory().display()), cluster.endpoints().remove(0));
+    let socket = format!("unix://{}/socket", cluster.directory().display());
+    let port = cluster.endpoints().remove(0);
     cluster.nodes[0].add(&format!("--listen-client-urls={socket},{port}"));
     cluster.start();
     let client = connect(&[socket], options()).await;
@@ -88,7 +89,8 @@ async fn a_member_is_cared_for_through_a_unix_socket(server: Server) {
     client.defragment().await.unwrap();
     refused(client.downgrade(DowngradeAction::Validate, "none").await, "version format");
 
-    let (mut pieces, mut file) = (client.snapshot().await.unwrap(), Vec::new());
+    let mut pieces = client.snapshot().await.unwrap();
+    let mut file = Vec::new();
     while let Some(piece) = pieces.message().await.unwrap() {
         file.extend_from_slice(piece.blob());
     }
@@ -98,7 +100,8 @@ async fn a_member_is_cared_for_through_a_unix_socket(server: Server) {
 
     let peer = || format!("http://127.0.0.1:{}", free_port());
     let added = client.member_add([peer()], Some(MemberAddOptions::new().with_is_learner())).await.unwrap();
-    let (learner, moved) = (added.member().unwrap().id(), [peer()]);
+    let learner = added.member().unwrap().id();
+    let moved = [peer()];
     refused(client.member_promote(learner).await, "in sync with leader");
     client.member_update(learner, moved.clone()).await.unwrap();
     assert!(client.member_list().await.unwrap().members().iter().any(|member| member.peer_urls() == moved));

@@ -94,8 +94,10 @@ async fn a_sole_endpoint_is_checked_while_a_watch_waits(server: Server) {
 
 async fn a_black_hole_is_left(server: Server) {
     let (cluster, direct) = server.serving(1).await;
-    let (way, good) = (Way::to(&cluster.nodes[0].endpoint).await, &cluster.nodes[0].endpoint);
-    let (reader, listener) = (connect(&way.urls(), options()).await, connect(&way.urls(), options()).await);
+    let way = Way::to(&cluster.nodes[0].endpoint).await;
+    let good = &cluster.nodes[0].endpoint;
+    let reader = connect(&way.urls(), options()).await;
+    let listener = connect(&way.urls(), options()).await;
     let planted = connect(&way.urls(), with(Mutant::NeverLeavesBlackHole)).await;
     let (_, mut changes) = listener.watch("k", None).await.unwrap();
     way.state().loses_answers = true;
@@ -121,8 +123,10 @@ async fn a_black_hole_is_left(server: Server) {
 /// A cluster of its own, with the same empty history, stands for the majority beyond the partition.
 async fn a_member_without_a_leader_is_left(server: Server) {
     let ((mut minority, _), (majority, _)) = (server.serving(2).await, server.serving(1).await);
-    let (bad, good) = (minority.endpoints().split_off(1), &majority.nodes[0].endpoint);
-    let (writer, listener) = (connect(&bad, options()).await, connect(&bad, options()).await);
+    let bad = minority.endpoints().split_off(1);
+    let good = &majority.nodes[0].endpoint;
+    let writer = connect(&bad, options()).await;
+    let listener = connect(&bad, options()).await;
     let (_, mut changes) = listener.watch("k", None).await.unwrap();
     let stuck = connect(&bad, with(Mutant::StaysOnPartitionedMember)).await;
     let hanging = connect(&bad, with(Mutant::WatchHangsWithoutLeader)).await;
@@ -176,7 +180,8 @@ fn with_one_endpoint_pings_deadlines_and_pauses_bound_the_waiting() {
         way.cut();
         until(async || matches!(hasty.put("k", "", None).await, Err(Error::Unavailable(_)))).await;
         let waiting = Client::from(Channel::balanced(&way.urls(), options()));
-        let (began, dials) = (Instant::now(), way.state().dials);
+        let began = Instant::now();
+        let dials = way.state().dials;
         let (put, ()) = tokio::join!(waiting.put("once", "", None), async {
             until(async || dials + 10 <= way.state().dials).await;
             way.state().is_closed = false;

@@ -28,7 +28,8 @@ async fn queued(client: &Client, count: i64) {
 async fn a_session_keeps_its_lease_and_tells_when_it_cannot(server: Server) {
     let (cluster, direct) = server.serving(1).await;
     let way = Way::to(&cluster.nodes[0].endpoint).await;
-    let (moving, stranded) = (connect(&way.urls(), options()).await, connect(&way.urls(), options()).await);
+    let moving = connect(&way.urls(), options()).await;
+    let stranded = connect(&way.urls(), options()).await;
     let mut sessions = Vec::new();
     for (key, client) in [("q/kept", &moving), ("q/revoked", &direct), ("q/cut", &stranded), ("q/dropped", &direct)] {
         let session = client.session(2).await.unwrap();
@@ -64,7 +65,8 @@ async fn a_lock_has_one_holder_and_forgets_who_gave_up(server: Server) {
     .await;
     assert_eq!(stored(&client, "count").await.unwrap().value(), [6]);
 
-    let (first, second) = (client.session(600).await.unwrap(), client.session(600).await.unwrap());
+    let first = client.session(600).await.unwrap();
+    let second = client.session(600).await.unwrap();
     let held = client.lock("q", owner(&first)).await.unwrap();
     assert_eq!(client.lock("q", owner(&first)).await.unwrap().key(), held.key());
     let give_up = async || {
@@ -95,14 +97,16 @@ async fn a_lock_has_one_holder_and_forgets_who_gave_up(server: Server) {
 
 async fn leaders_follow_each_other(server: Server) {
     let (_cluster, client) = server.serving(1).await;
-    let (first, second) = (client.session(60).await.unwrap(), client.session(60).await.unwrap());
+    let first = client.session(60).await.unwrap();
+    let second = client.session(60).await.unwrap();
     refused(client.leader("q").await, "election: no leader");
     let mut leaders = client.observe("q").await.unwrap();
     let mut shows = async |value: &str| assert_eq!(next(&mut leaders).await.kv().unwrap().value_str().unwrap(), value);
     let leader = client.campaign("q", "one", first.lease()).await.unwrap().take_leader().unwrap();
     shows("one").await;
     let rival = tokio::spawn({
-        let (client, lease) = (client.clone(), second.lease());
+        let client = client.clone();
+        let lease = second.lease();
         async move { client.campaign("q", "two", lease).await }
     });
     queued(&client, 2).await;

@@ -20,7 +20,9 @@ async fn replaced_certificates_are_used(server: Server) {
             std::fs::write(file(name).with_extension("key"), identity.key).unwrap();
         }
     };
-    let (old, new, node) = (Ca::new("old"), Ca::new("new"), &mut cluster.nodes[0]);
+    let old = Ca::new("old");
+    let new = Ca::new("new");
+    let node = &mut cluster.nodes[0];
     let plain = node.endpoint.clone();
     node.rewrite_urls(&plain, &plain.replace("http:", "https:"));
     node.add("--client-cert-auth=true");

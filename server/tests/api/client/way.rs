@@ -31,7 +31,8 @@ impl Way {
         let (scheme, target) = endpoint.split_once("://").unwrap();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let way = Way { url: format!("{scheme}://{}", listener.local_addr().unwrap()), shared: Arc::default() };
-        let (shared, target) = (way.shared.clone(), target.to_owned());
+        let shared = way.shared.clone();
+        let target = target.to_owned();
         tokio::spawn(async move {
             while let Ok((client, _)) = listener.accept().await {
                 tokio::spawn(carry(client, target.clone(), shared.clone()));
@@ -68,7 +69,8 @@ async fn carry(mut client: TcpStream, target: String, shared: Arc<(Mutex<State>,
     }
     let mut member = TcpStream::connect(target).await.unwrap();
     _ = (client.set_nodelay(true), member.set_nodelay(true));
-    let ((mut from_client, mut to_client), (mut from_member, mut to_member)) = (client.split(), member.split());
+    let (mut from_client, mut to_client) = client.split();
+    let (mut from_member, mut to_member) = member.split();
     let up = async {
         let mut buffer = vec![0; 1 << 16];
         while let Ok(bytes @ 1..) = from_client.read(&mut buffer).await {
@@ -77,7 +79,8 @@ async fn carry(mut client: TcpStream, target: String, shared: Arc<(Mutex<State>,
         }
     };
     let down = async {
-        let (mut buffer, mut is_lost) = (vec![0; 1 << 16], false);
+        let mut buffer = vec![0; 1 << 16];
+        let mut is_lost = false;
         loop {
             is_lost |= state().loses_answers;
             let Ok(bytes @ 1..) = from_member.read(&mut buffer).await else { return };

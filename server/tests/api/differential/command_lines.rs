@@ -58,7 +58,8 @@ impl Drop for Proxy {
 }
 
 async fn assert_serves(path: &Path, line: &str, cluster: &Cluster) {
-    let (own, metrics) = (free_port(), free_port());
+    let own = free_port();
+    let metrics = free_port();
     let ports = if line.contains("METRICS") { [own, metrics] } else { [own; 2] };
     let line = line.replace("MEMBER", cluster.nodes[0].endpoint.rsplit(':').next().unwrap());
     let line = line.replace("OWN", &own.to_string()).replace("METRICS", &metrics.to_string());

@@ -12,7 +12,8 @@ use crate::support::web;
 /// Returns the route of a method, if it has one whose response is finite.
 pub fn route(name: &str) -> Option<String> {
     let (service, method) = name.split_once('/')?;
-    let (service, method) = (service.to_lowercase(), method.to_lowercase());
+    let service = service.to_lowercase();
+    let method = method.to_lowercase();
     Some(match &method[..] {
         "watch" | "observe" | "rangestream" | "snapshot" | "check" | "list" => return None,
         "compact" => "kv/compaction".into(),
@@ -44,7 +45,9 @@ pub async fn ask(url: &str, token: Option<&str>, name: &str, request: &str, styl
     let options = SerializeOptions::new().use_proto_field_name(style & 1 == 0).use_enum_numbers(style & 2 == 0);
     let body = canonical(&parsed(name, request), &options.stringify_64_bit_integers(style & 4 == 0));
     let header = ["Authorization: ", "Grpc-Metadata-Token: "][usize::from(style >> 3 & 1)];
-    let (url, route, header) = (url.to_owned(), route(name).unwrap(), token.map(|token| format!("{header}{token}")));
+    let url = url.to_owned();
+    let route = route(name).unwrap();
+    let header = token.map(|token| format!("{header}{token}"));
     let posting = move || web::post(&url, &route, &Vec::from_iter(header.as_deref()), &body);
     let (status, mut response) = tokio::task::spawn_blocking(posting).await.unwrap();
     if method(name).is_server_streaming() {

@@ -28,7 +28,8 @@ fn number(random: &mut SplitMix64) -> String {
     let fraction = format!(".{}{}", fraction.trim_end_matches('0'), any(&["", "", "000", "0000000000000000000001"]));
     let sign = if exponent < 0 { "-" } else { any(&["", "+"]) };
     let exponent = format!("{}{sign}{}{}", any(&["e", "E"]), any(&["", "0"]), exponent.abs());
-    let (quote, sign) = (any(&["", "\""]), any(&["", "-"]));
+    let quote = any(&["", "\""]);
+    let sign = any(&["", "-"]);
     format!("{quote}{sign}{whole:0>1}{}{}{quote}", fraction.trim_end_matches('.'), exponent.trim_end_matches("e0"))
 }
 
@@ -73,8 +74,8 @@ async fn values_are_read_as_by_etcd_however_they_are_spelled() {
     for len in 1..100 {
         let bytes = Vec::from_iter((0..len).map(|_| *[0, b'a', 0xfb, 0xff].choose(random).unwrap()));
         let engines = [BASE64_STANDARD, BASE64_STANDARD_NO_PAD, BASE64_URL_SAFE, BASE64_URL_SAFE_NO_PAD];
-        let (text, end) =
-            (engines.choose(random).unwrap().encode(&bytes), [r"\n", r"\r\n", r"\u000a"].choose(random).unwrap());
+        let text = engines.choose(random).unwrap().encode(&bytes);
+        let end = [r"\n", r"\r\n", r"\u000a"].choose(random).unwrap();
         let lines = text.as_bytes().chunks(*[1, 60, 64, 76].choose(random).unwrap());
         let text = String::from_iter(lines.flat_map(|line| [str::from_utf8(line).unwrap(), end]));
         // etcd counts the line breaks when it decides whether to expect padding, so it rejects some of these.

@@ -29,7 +29,8 @@ impl Known {
     /// Both have done what was asked.
     pub fn learn(&mut self, method: &str, request: &Value, answers: &[Value; 2]) {
         let both = |path| answers.each_ref().map(|answer| answer.pointer(path).cloned().unwrap_or_default());
-        let (before, name) = (self.revision, text(&request["name"]).to_owned());
+        let before = self.revision;
+        let name = text(&request["name"]).to_owned();
         self.revision = before.max(number(&answers[1]["header"]["revision"]));
         match method {
             "KV/Txn" if before < self.revision && !changed_twice(request).is_empty() => {

@@ -48,7 +48,8 @@ fn setting(name: &str, usual: usize) -> usize {
 
 #[tokio::test]
 async fn random_requests_are_answered_as_by_etcd_but_for_what_is_listed() {
-    let (calls, mut seed) = (setting("DIFFERENTIAL_CALLS", USUAL_CALLS), setting("DIFFERENTIAL_SEED", 1) as u64);
+    let calls = setting("DIFFERENTIAL_CALLS", USUAL_CALLS);
+    let mut seed = setting("DIFFERENTIAL_SEED", 1) as u64;
     let mut tally = Tally::default();
     while tally.calls < calls && tally.left.is_empty() {
         let share = SESSION_CALLS.min(calls - tally.calls);

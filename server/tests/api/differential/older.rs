@@ -68,7 +68,8 @@ pub fn not_sent(release: Release, known: &Known, method: &str, request: &Value) 
     let is_unknown = |field: &Value, last| !(0..=last).contains(&number(field));
     let sorts_oddly = |range: &&Value| is_unknown(&range["sort_order"], 2) || is_unknown(&range["sort_target"], 4);
     let activates = method == "Maintenance/Alarm" && request["action"] == 1;
-    let (is_3_5, has_alarm) = (release == V3_5, !known.alarms.is_empty());
+    let is_3_5 = release == V3_5;
+    let has_alarm = !known.alarms.is_empty();
     match method {
         _ if release == V3_7 => None,
         "KV/Range" | "KV/Txn" if is_3_5 && messages(request).iter().any(sorts_oddly) => Some("invalid-options"),

@@ -14,7 +14,9 @@ async fn responses_follow_the_release_level_as_it_rises() {
         cluster.nodes[0].add(&format!("--release-level={release}"));
         cluster.start();
         until("the cluster version", async || page(&url, "/version").contains(release.cluster())).await;
-        let (nobody, is_3_5, is_old) = (Rpc::to(&url), release == Release::V3_5, release < Release::V3_7);
+        let nobody = Rpc::to(&url);
+        let is_3_5 = release == Release::V3_5;
+        let is_old = release < Release::V3_7;
         if is_3_5 {
             let setup = "Lease/LeaseGrant ID: 7 TTL: 600
                 KV/Put key: 'a' lease: 7
@@ -92,7 +94,8 @@ async fn an_expired_jwt_renews_only_the_leases_of_its_user_and_only_at_3_5() {
             Auth/AuthEnable";
         nobody.script(setup).await;
         let token = nobody.token("ann", "a password").await;
-        let (ann, forged) = (nobody.with("token", &token), nobody.with("token", &token.replacen('.', ".e30", 1)));
+        let ann = nobody.with("token", &token);
+        let forged = nobody.with("token", &token.replacen('.', ".e30", 1));
         until("the token expires", async || ann.call("Lease/LeaseTimeToLive", "ID: 1").await.is_err()).await;
         let renews = async |client: &Rpc, request| client.call("Lease/LeaseKeepAlive", request).await.is_ok();
         assert_eq!(renews(&ann, "ID: 1").await, release == Release::V3_5);

@@ -23,7 +23,8 @@ pub struct Pair {
 impl Pair {
     /// None without etcd. `planted` are flags for ours alone.
     pub fn start(version: &str, flags: &[&str], planted: &[&str]) -> Option<Pair> {
-        let (mut servers, mut ports) = ([Cluster::new(1), Cluster::new(1)], Vec::new());
+        let mut servers = [Cluster::new(1), Cluster::new(1)];
+        let mut ports = Vec::new();
         servers[1].nodes[0].program = oracle_program(version, "etcd")?;
         let release: Release = version.parse().unwrap();
         servers[0].nodes[0].add(&format!("--release-level={release}"));
@@ -80,7 +81,8 @@ fn held_url(ports: &mut Vec<TcpListener>) -> String {
 /// The answer; all `pieces` of a stream that ends by itself; or an `error`.
 pub async fn ask(client: &Rpc, name: &str, request: &str) -> Value {
     let answer = async {
-        let (mut answers, mut pieces) = (client.open(name, request).await?, Vec::new());
+        let mut answers = client.open(name, request).await?;
+        let mut pieces = Vec::new();
         while let Some(piece) = next(&mut answers).await? {
             if method(name).is_client_streaming() || ["Health/Watch", "Election/Observe"].contains(&name) {
                 return Ok(piece);

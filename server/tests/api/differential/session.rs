@@ -46,7 +46,8 @@ impl<'a> Session<'a> {
         let mut flags = vec![&*size, "--max-txn-ops=12", "--auth-token-ttl=36000", "--election-timeout=3000"];
         let release: Release = version.parse().unwrap();
         flags.extend((Release::V3_5 < release).then_some("--max-learners=2"));
-        let (pair, random) = (Pair::start(version, &flags, planted)?, SplitMix64::seed_from_u64(seed));
+        let pair = Pair::start(version, &flags, planted)?;
+        let random = SplitMix64::seed_from_u64(seed);
         pair.stores(release.cluster()).await;
         let mut session = Session { release, seed, random, pair, began: tally.calls, tally, known: Known::default() };
         session.known.own_id = session.call(ROOT, "Maintenance/Status", "").await["leader"].take();
@@ -60,7 +61,8 @@ impl<'a> Session<'a> {
             if self.random.random_ratio(1, 15)
                 && let Some(alarm) = self.known.alarms.pop()
             {
-                let (member, kind) = (alarm["memberID"].as_u64().unwrap_or(0), number(&alarm["alarm"]));
+                let member = alarm["memberID"].as_u64().unwrap_or(0);
+                let kind = number(&alarm["alarm"]);
                 self.call(ROOT, "Maintenance/Alarm", &format!("action: DEACTIVATE memberID: {member} alarm: {kind}"))
                     .await;
             }
@@ -99,7 +101,8 @@ impl<'a> Session<'a> {
     }
 
     async fn draw(&mut self, pattern: &str) {
-        let (line, caller) = (self.filled(pattern), *CALLERS.choose(&mut self.random).unwrap());
+        let line = self.filled(pattern);
+        let caller = *CALLERS.choose(&mut self.random).unwrap();
         let (method, request) = line.split_once(' ').unwrap_or((&line, ""));
         if method == WATCH {
             return Box::pin(self.watch(caller)).await;
@@ -117,7 +120,8 @@ impl<'a> Session<'a> {
     /// The listed difference by which this call would end etcd, or leave the two with different states.
     fn parts_them(&self, caller: &str, method: &str, request: &Value) -> Option<&'static str> {
         let keeps = |put: &&Value| put["ignore_value"] == true || put["ignore_lease"] == true;
-        let (name, revision) = (text(&request["name"]), number(&request["revision"]));
+        let name = text(&request["name"]);
+        let revision = number(&request["revision"]);
         match method {
             "KV/Txn" if changed_twice(request).iter().any(keeps) => Some("changed-twice"),
             "KV/Compact" if self.known.doubled.contains(&revision) => Some("changed-twice"),
@@ -158,7 +162,8 @@ impl<'a> Session<'a> {
             may_be_refused: self.may_be_refused(caller),
             compacted_at_zero: self.known.floors.first() == Some(&0),
         };
-        let (seed, number) = (self.seed, self.tally.calls - self.began);
+        let seed = self.seed;
+        let number = self.tally.calls - self.began;
         self.tally
             .compare(&call, answers, || format!("seed {seed}, call {number}, by {caller:?}: {method} {request:.1500}"));
     }
@@ -171,7 +176,8 @@ impl<'a> Session<'a> {
     async fn call_parsed(&mut self, caller: &str, method: &str, request: &str, fields: &Value) -> Value {
         let chosen = self.known.ids.iter().find(|[_, etcds]| *etcds == fields["ID"] || *etcds == fields["targetID"]);
         let own = chosen.map_or(request.into(), |[ours, etcds]| request.replace(&etcds.to_string(), &ours.to_string()));
-        let (clients, style) = (self.clients(caller), self.random.random::<u8>());
+        let clients = self.clients(caller);
+        let style = self.random.random::<u8>();
         let is_json = style < 64 && gateway::route(method).is_some();
         let send = async |side: usize, request| match is_json {
             true => {
@@ -231,14 +237,16 @@ impl<'a> Session<'a> {
 
     /// Joins an empty queue, uses the key and leaves the queue empty again, so that no call ever waits.
     async fn queue(&mut self, caller: &str, method: &str, request: &str, fields: &Value) {
-        let (name, lease) = (text(&fields["name"]), number(&fields["lease"]));
+        let name = text(&fields["name"]);
+        let lease = number(&fields["lease"]);
         let won = self.call_parsed(caller, method, request, fields).await;
         // etcd's service renews the lease in the background, if it is quick enough.
         self.call(ROOT, "Lease/LeaseKeepAlive", &format!("ID: {lease}")).await;
         if !won["error"].is_null() {
             return;
         }
-        let (key, rev) = (text(won.get("key").unwrap_or(&won["leader"]["key"])), number(&won["header"]["revision"]));
+        let key = text(won.get("key").unwrap_or(&won["leader"]["key"]));
+        let rev = number(&won["header"]["revision"]);
         self.call(caller, "Election/Observe", &format!("name: '{name}'")).await;
         for _ in 0..self.random.random_range(1..6) {
             let rev = rev + i64::from(self.random.random_ratio(1, 4));
@@ -257,7 +265,8 @@ impl<'a> Session<'a> {
     /// One stream: watchers come and go, others begin in the past or future, keys change, and all that was said is compared.
     async fn watch(&mut self, caller: &str) {
         let [ours, etcd] = self.clients(caller);
-        let (mut streams, mut created) = ([Watchers::open(&ours).await, Watchers::open(&etcd).await], json!({}));
+        let mut streams = [Watchers::open(&ours).await, Watchers::open(&etcd).await];
+        let mut created = json!({});
         let counts =
             [("$OF_WATCHERS", self.random.random_range(1..7)), ("$OF_HISTORY", self.random.random_range(0..4))];
         for pattern in counts.into_iter().flat_map(|(pattern, count)| std::iter::repeat_n(pattern, count)) {
@@ -304,7 +313,8 @@ impl<'a> Session<'a> {
         request: &str,
         fields: &Value,
     ) -> Option<Value> {
-        let ([ours, etcds], before) = (streams, self.tally.left.len());
+        let [ours, etcds] = streams;
+        let before = self.tally.left.len();
         let mut answers: [Value; 2] = tokio::join!(ours.ask(request, fields), etcds.ask(request, fields)).into();
         self.compare(caller, WATCH, request, fields, &answers);
         (self.tally.left.len() == before).then(|| answers[1].take())

@@ -60,7 +60,8 @@ impl Watchers {
 
     /// The answer to a request; nothing where there is none.
     pub async fn ask(&mut self, request: &str, fields: &Value) -> Value {
-        let (create, mut answer) = (&fields["create_request"], json!({}));
+        let create = &fields["create_request"];
+        let mut answer = json!({});
         self.send(request).await;
         if create.is_null() {
             self.send(MARK).await;
@@ -94,7 +95,8 @@ impl Watchers {
 
     /// All that was said up to the progress of the whole stream.
     pub async fn all(&mut self) -> Value {
-        let (mut progress, deadline) = (None, Instant::now() + TIMEOUT);
+        let mut progress = None;
+        let deadline = Instant::now() + TIMEOUT;
         while progress.is_none() && !self.live.is_empty() && Instant::now() < deadline {
             self.send("progress_request {}").await;
             while progress.is_none()

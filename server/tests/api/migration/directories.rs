@@ -19,7 +19,8 @@ type Corruption<'a> = &'a dyn Fn(&Path);
 
 /// A cluster of the reference etcd that is not started yet.
 fn etcd_cluster(size: usize) -> Option<(Cluster, PathBuf)> {
-    let (mut cluster, etcd) = (Cluster::new(size), reference("etcd")?);
+    let mut cluster = Cluster::new(size);
+    let etcd = reference("etcd")?;
     cluster.nodes.iter_mut().for_each(|node| node.program.clone_from(&etcd));
     Some((cluster, etcd))
 }
@@ -43,11 +44,12 @@ async fn fill(node: &Node, round: i64) {
 
 async fn contents(node: &Node) -> String {
     let client = connect(node).await;
-    let (roles, alarms) =
-        (client.role_list().await.unwrap(), client.alarm(AlarmAction::Get, AlarmType::None, None).await);
+    let roles = client.role_list().await.unwrap();
+    let alarms = client.alarm(AlarmAction::Get, AlarmType::None, None).await;
     let mut leases = Vec::from_iter(client.leases().await.unwrap().leases().iter().map(|lease| lease.id()));
     leases.sort_unstable();
-    let (hash, members) = (client.hash_kv(0).await.unwrap(), client.member_list().await.unwrap());
+    let hash = client.hash_kv(0).await.unwrap();
+    let members = client.member_list().await.unwrap();
     let header = hash.header().map(|it| (it.cluster_id(), it.member_id(), it.revision()));
     format!(
         "{header:?} {} {leases:?} {:?} {:?} {:?}",
@@ -90,7 +92,8 @@ async fn unusable_directories_are_rejected_and_left_untouched() {
         cluster.start();
         fill(&cluster.nodes[0], 1).await;
     }
-    let (node, foreign) = (&mut cluster.nodes[0], &mut other.nodes[0]);
+    let node = &mut cluster.nodes[0];
+    let foreign = &mut other.nodes[0];
     let expected = contents(node).await;
     let second = output(evenkeel(["--import-etcd-data", "--data-dir"]).arg(node.data())).unwrap_err();
     assert!(second.contains("stop etcd first"), "{second}");
@@ -100,7 +103,8 @@ async fn unusable_directories_are_rejected_and_left_untouched() {
     is_rejected(node, "--import-etcd-data");
     switch_to_evenkeel(node);
 
-    let (wal, database) = (node.data().join(FIRST_WAL), node.data().join("member/snap/db"));
+    let wal = node.data().join(FIRST_WAL);
+    let database = node.data().join("member/snap/db");
     let open = |path: &Path| OpenOptions::new().write(true).open(path).unwrap();
     let overwrite = |path: &Path, offset, bytes: &[u8]| open(path).write_all_at(bytes, offset).unwrap();
     let value = fs::read(&database).unwrap().windows(12).rposition(|bytes| bytes == b"1-391-391-39").unwrap() as u64;
@@ -140,8 +144,8 @@ async fn a_directory_that_etcdutl_has_restored_needs_no_flag() {
     let Some((mut source, _)) = etcd_cluster(1) else { return };
     source.start();
     fill(&source.nodes[0], 1).await;
-    let (file, hash) =
-        (source.directory().join("backup.db"), connect(&source.nodes[0]).await.hash_kv(0).await.unwrap());
+    let file = source.directory().join("backup.db");
+    let hash = connect(&source.nodes[0]).await.hash_kv(0).await.unwrap();
     save(&source.nodes[0], &file);
     let mut cluster = Cluster::new(3);
     for node in &cluster.nodes {
@@ -257,7 +261,8 @@ async fn an_export_that_leaves_no_space_for_etcds_wal_changes_nothing() {
     if std::env::var_os("EVENKEEL_TEST_NO_NAMESPACES").is_some() {
         return skip("EVENKEEL_TEST_NO_NAMESPACES is set");
     }
-    let (mut cluster, small) = (Cluster::serving(1), tempfile::tempdir().unwrap());
+    let mut cluster = Cluster::serving(1);
+    let small = tempfile::tempdir().unwrap();
     let node = &mut cluster.nodes[0];
     fill(node, 1).await;
     node.terminate();
@@ -300,7 +305,8 @@ async fn requests_that_every_etcd_denies_do_not_prevent_the_import() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_crash_at_any_step_leaves_one_complete_directory() {
     let Some((mut cluster, etcd)) = etcd_cluster(1) else { return };
-    let (crash, wal) = (library("crash", cluster.directory()), cluster.directory().join("wal"));
+    let crash = library("crash", cluster.directory());
+    let wal = cluster.directory().join("wal");
     let node = &mut cluster.nodes[0];
     for flag in [&format!("--wal-dir={}", wal.display()), "--election-timeout=50", "--heartbeat-interval=10"] {
         node.add(flag);
@@ -309,13 +315,15 @@ async fn a_crash_at_any_step_leaves_one_complete_directory() {
     fill(node, 1).await;
     let expected = contents(node).await;
     node.kill();
-    let (is_imported, data) = (|node: &Node| node.data().join("member/snap").is_file(), node.data().to_owned());
+    let is_imported = |node: &Node| node.data().join("member/snap").is_file();
+    let data = node.data().to_owned();
     let crashing = |mut command: Command, step: u32| {
         output(
             command.env("LD_PRELOAD", &crash).env("CRASH_AT", step.to_string()).env("CRASH_IN", data.parent().unwrap()),
         )
     };
-    let (mut states, mut step) = (Vec::new(), 0);
+    let mut states = Vec::new();
+    let mut step = 0;
     // Each attempt continues from what the previous crash has left. After the exchange, each gets one step further.
     while !data.join("member.etcd").exists() {
         step = if is_imported(node) && states.last() == Some(&false) { 1 } else { step + 1 };
@@ -357,7 +365,8 @@ async fn a_member_stays_exportable_after_a_kill_and_a_restart_without_a_quorum()
     let status = async || client.status().await.unwrap();
     until("the first checkpoint is written", async || status().await.storage_version() == "3.7.0").await;
     client.member_update(status().await.header().unwrap().member_id(), [cluster.nodes[0].peer.clone()]).await.unwrap();
-    let (index, file) = (status().await.raft_index(), cluster.nodes[0].data().join("member/applied"));
+    let index = status().await.raft_index();
+    let file = cluster.nodes[0].data().join("member/applied");
     until("the change is recorded", async || fs::read(&file).is_ok_and(|it| it.starts_with(&index.to_le_bytes())))
         .await;
     cluster.nodes.iter_mut().for_each(Node::kill);
@@ -421,7 +430,8 @@ async fn a_wrong_path_does_not_bootstrap_an_empty_cluster() {
     let Some((etcd, _)) = etcd_cluster(1) else { return };
     for mut cluster in [etcd, Cluster::new(1)] {
         cluster.start();
-        let (parent, node) = (cluster.directory().to_owned(), &mut cluster.nodes[0]);
+        let parent = cluster.directory().to_owned();
+        let node = &mut cluster.nodes[0];
         node.kill();
         for (dir, imports, advice) in [
             (parent.clone(), false, format!("set --data-dir={}", node.data().display())),
@@ -452,7 +462,8 @@ async fn a_prepared_directory_that_has_decayed_is_not_used() {
     for corrupt in [overwrite, |path: &Path| fs::remove_file(path).unwrap()] {
         let Some((mut cluster, _)) = etcd_cluster(1) else { return };
         cluster.start();
-        let (file, node) = (cluster.directory().join("backup.db"), &mut cluster.nodes[0]);
+        let file = cluster.directory().join("backup.db");
+        let node = &mut cluster.nodes[0];
         fill(node, 1).await;
         save(node, &file);
         output(util("prepare-import", node).arg(&file)).unwrap();
@@ -477,7 +488,8 @@ async fn preflight_and_preparation_spare_etcds_disk() {
         test "$(ls -A "$2")" = member"#;
     let Some((mut cluster, _)) = etcd_cluster(1) else { return };
     cluster.start();
-    let (file, node) = (cluster.directory().join("backup.db"), &cluster.nodes[0]);
+    let file = cluster.directory().join("backup.db");
+    let node = &cluster.nodes[0];
     fill(node, 1).await;
     // SIGXFSZ kills the command after it has saved the backup, when it allocates a WAL segment.
     let mut killed = Command::new("sh");
@@ -490,7 +502,8 @@ async fn preflight_and_preparation_spare_etcds_disk() {
         return skip("EVENKEEL_TEST_NO_NAMESPACES is set");
     }
     save(node, &file);
-    let (mut commands, small) = (Command::new("unshare"), tempfile::tempdir().unwrap());
+    let mut commands = Command::new("unshare");
+    let small = tempfile::tempdir().unwrap();
     commands.args(["-rm", "sh", "-ec", ON_A_SMALL_DISK]).arg(crate::support::server());
     let printed = output(commands.args([node.data(), small.path(), &file]).arg(&node.endpoint)).unwrap();
     assert!(printed.contains("the rehearsal needs") && printed.contains("the import needs"), "{printed}");

@@ -39,10 +39,12 @@ pub struct Load {
 impl Load {
     /// Starts the clients. They use keys below `app/`, and nobody else may write.
     pub async fn start(client: &Client) -> Load {
-        let (seen, mut tasks) = (Arc::<Mutex<Seen>>::default(), JoinSet::new());
+        let seen = Arc::<Mutex<Seen>>::default();
+        let mut tasks = JoinSet::new();
         let first_revision = client.put("app/start", "", None).await.unwrap().header().unwrap().revision() + 1;
         let options = WatchOptions::new().with_prefix().with_start_revision(first_revision);
-        let ((watcher, mut responses), events) = (client.watch("app/", Some(options)).await.unwrap(), seen.clone());
+        let (watcher, mut responses) = client.watch("app/", Some(options)).await.unwrap();
+        let events = seen.clone();
         tasks.spawn(async move {
             let _open = watcher;
             loop {
@@ -102,7 +104,9 @@ impl Load {
 
 async fn put_and_get(client: Client, number: u32, seen: Arc<Mutex<Seen>>) {
     for count in 0_u32.. {
-        let (key, is_put, sent) = (format!("app/{}", count / 2 % 3), count % 2 == 0, Instant::now());
+        let key = format!("app/{}", count / 2 % 3);
+        let is_put = count % 2 == 0;
+        let sent = Instant::now();
         let outcome = if is_put {
             let value = format!("{number}-{count}");
             client.put(&*key, &*value, None).await.map(|put| (put.header().unwrap().revision(), Some(value)))

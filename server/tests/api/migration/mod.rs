@@ -16,7 +16,8 @@ const IMPORTED: &str = "imported etcd's data directory";
 /// What a command prints, or its exit code and its error message.
 fn output(command: &mut Command) -> Result<String, String> {
     let output = run(command);
-    let (printed, errors) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+    let printed = String::from_utf8_lossy(&output.stdout);
+    let errors = String::from_utf8_lossy(&output.stderr);
     if output.status.success() { Ok(printed.into()) } else { Err(format!("{}: {printed}{errors}", output.status)) }
 }
 

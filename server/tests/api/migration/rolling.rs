@@ -40,7 +40,8 @@ async fn etcd_3_4_moves_to_evenkeel() {
 async fn round_trip(from: &Path, back: Option<&Path>, size: usize) {
     let seed = std::env::var("MIGRATION_SEED").map_or_else(|_| getrandom::u64().unwrap(), |seed| seed.parse().unwrap());
     println!("{size} members of {}, MIGRATION_SEED={seed}", from.display());
-    let (random, ca) = (&mut Xoshiro256PlusPlus::seed_from_u64(seed), Ca::new("ca"));
+    let random = &mut Xoshiro256PlusPlus::seed_from_u64(seed);
+    let ca = Ca::new("ca");
     let mut cluster = secured(size, &ca);
     let snapshot_count = [50, 10_000][random.random_range(0..2)];
     for node in &mut cluster.nodes {
@@ -50,7 +51,8 @@ async fn round_trip(from: &Path, back: Option<&Path>, size: usize) {
         }
     }
     cluster.nodes.iter_mut().for_each(Node::start);
-    let (identity, endpoints) = (ca.issue(|_| {}), cluster.endpoints());
+    let identity = ca.issue(|_| {});
+    let endpoints = cluster.endpoints();
     let tls = TlsOptions::new().ca_certificate(ca.pem()).identity(identity.certificates, identity.key);
     let options = ConnectOptions::new().with_tls(tls).with_timeout(Duration::from_secs(3));
     let connect = async |options: ConnectOptions| Client::connect(&endpoints, Some(options)).await.unwrap();
@@ -113,13 +115,17 @@ async fn add_users(client: &Client) {
 
 /// Returns the IDs, the members, the users, a lease and the hash at `revision`, which all members must agree on.
 async fn describe(root: &Client, cluster: &Cluster, revision: i64) -> String {
-    let (mut ids, mut descriptions) = (Vec::new(), Vec::new());
+    let mut ids = Vec::new();
+    let mut descriptions = Vec::new();
     for client in cluster.nodes.iter().map(|node| root.at(&node.endpoint)) {
         let describe = async || {
             let leased = client.get("leased", None).await?;
-            let (header, hash) = (leased.header().unwrap(), client.hash_kv(revision).await?);
-            let (members, users) = (client.member_list().await?, client.user_list().await?);
-            let (alice, app) = (client.user_get("alice").await?, client.role_get("app").await?);
+            let header = leased.header().unwrap();
+            let hash = client.hash_kv(revision).await?;
+            let members = client.member_list().await?;
+            let users = client.user_list().await?;
+            let alice = client.user_get("alice").await?;
+            let app = client.role_get("app").await?;
             let ttl = client.lease_time_to_live(LEASE, None).await?.granted_ttl();
             let users = (users.users(), alice.roles(), app.permissions());
             let all =

@@ -75,7 +75,8 @@ async fn unread_responses_of_every_kind_stay_within_the_budget_while_another_cli
     for put in &puts {
         kv.put(put.clone()).await.unwrap();
     }
-    let (before, all) = (peak_mebibytes(&proxy), "key: 'big/' range_end: 'big0'");
+    let before = peak_mebibytes(&proxy);
+    let all = "key: 'big/' range_end: 'big0'";
     for (method, request) in [
         ("KV/Range", all.to_owned()),
         ("KV/Txn", format!("success {{ request_range {{ {all} limit: 20 }} }}")),
@@ -83,7 +84,8 @@ async fn unread_responses_of_every_kind_stay_within_the_budget_while_another_cli
         ("Maintenance/Snapshot", String::new()),
         ("Watch/Watch", format!("create_request {{ {all} start_revision: 1 }}")),
     ] {
-        let (_paused, mut peak) = (paused(&proxy, method, 100, &[request]), 0);
+        let _paused = paused(&proxy, method, 100, &[request]);
+        let mut peak = 0;
         until("the memory has stopped growing", async || {
             let list = tokio::time::timeout(PROMPT, kv.range(misbehavior::all())).await.expect(method).unwrap();
             assert!(list.get_ref().kvs.iter().map(|kv| &kv.value).eq(puts.iter().map(|put| &put.value)));

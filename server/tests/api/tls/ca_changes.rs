@@ -112,7 +112,8 @@ fn random_case(random: &mut SplitMix64) -> Vec<Certificate> {
     let mut case = Vec::from(SIGNED.map(|(owner, signer)| Certificate::random(owner, signer, random)));
     case.shuffle(random);
     case.truncate(11);
-    let (owner, signer) = (*[5, 5, 6].choose(random).unwrap(), *[0, 1, 3, 3, 4].choose(random).unwrap());
+    let owner = *[5, 5, 6].choose(random).unwrap();
+    let signer = *[0, 1, 3, 3, 4].choose(random).unwrap();
     case.insert(0, Certificate { flaw: None, is_in_file: false, ..Certificate::random(owner, signer, random) });
     case
 }
@@ -120,15 +121,21 @@ fn random_case(random: &mut SplitMix64) -> Vec<Certificate> {
 #[test]
 fn clients_are_accepted_as_by_etcd_while_their_cas_change() {
     let Some(etcd) = support::reference("etcd") else { return };
-    let (ca, keys) = (Ca::new("ca"), OWNERS.map(|_| KeyPair::generate().unwrap()));
-    let (rounds, mut accepted) = (support::differential_rounds(), 0);
+    let ca = Ca::new("ca");
+    let keys = OWNERS.map(|_| KeyPair::generate().unwrap());
+    let rounds = support::differential_rounds();
+    let mut accepted = 0;
     for seed in 0..rounds {
         let random = &mut SplitMix64::seed_from_u64(seed as u64);
-        let (mut files, mut lists, mut cases) = ([ca.pem(), ca.pem()], ca.revoke(1).pem().unwrap(), Vec::new());
+        let mut files = [ca.pem(), ca.pem()];
+        let mut lists = ca.revoke(1).pem().unwrap();
+        let mut cases = Vec::new();
         for number in 0..CASES_PER_ROUND {
-            let (case, mut sent) = (random_case(random), [String::new(), String::new()]);
+            let case = random_case(random);
+            let mut sent = [String::new(), String::new()];
             for it in &case {
-                let (pem, [ours, etcds]) = (it.pem(number, &keys), if it.is_in_file { &mut files } else { &mut sent });
+                let pem = it.pem(number, &keys);
+                let [ours, etcds] = if it.is_in_file { &mut files } else { &mut sent };
                 ours.push_str(&pem);
                 match it.flaw {
                     Some(Flaw::Revoked) => {
@@ -168,7 +175,8 @@ fn clients_are_accepted_as_by_etcd_while_their_cas_change() {
 
 #[test]
 fn the_search_finds_the_valid_path_among_thousands_and_is_bounded() {
-    let (mut cas, mut chain) = (vec![Ca::new("root")], String::new());
+    let mut cas = vec![Ca::new("root")];
+    let mut chain = String::new();
     for level in 0..15 {
         let name = format!("level{level}");
         let next = cas[level].intermediate(|it| {

@@ -38,7 +38,9 @@ fn every_port_takes_a_good_certificate_and_no_other() {
     let (ca, namesake) = (Ca::new("ca"), Ca::new("ca"));
     let ended = Ca::odd("ended", |ca| ca.not_after = date_time_ymd(2001, 1, 1));
     let no_ca = Ca::odd("no ca", |ca| ca.is_ca = IsCa::ExplicitNoCa);
-    let (intermediate, good, old) = (ca.intermediate(|_| {}), ca.issue(|_| {}), ca.issue_version_1());
+    let intermediate = ca.intermediate(|_| {});
+    let good = ca.issue(|_| {});
+    let old = ca.issue_version_1();
     let indirect = intermediate.issue(|_| {});
     let chained = Identity { certificates: indirect.certificates.clone() + &intermediate.pem(), ..indirect.clone() };
     let without_key = |identity: &Identity| Identity { key: indirect.key.clone(), ..identity.clone() };
@@ -89,8 +91,8 @@ fn a_ca_vouches_only_as_far_as_it_may_whether_it_is_in_the_file_or_comes_along()
         let leaf = ca.issue(|_| {});
         Identity { certificates: leaf.certificates + &ca.pem(), key: leaf.key }
     };
-    let (mut trusted, mut bad) =
-        (ca.pem() + &flat.pem(), vec![(through(flat.intermediate(|_| {})), "not authorized to sign")]);
+    let mut trusted = ca.pem() + &flat.pem();
+    let mut bad = vec![(through(flat.intermediate(|_| {})), "not authorized to sign")];
     let lists = [&ca, &Ca::new("listed")].map(|issuer| issuer.revoke(7).pem().unwrap()).concat();
     for (limit, reason) in limits {
         let listed = Ca::odd("listed", limit);
@@ -101,7 +103,8 @@ fn a_ca_vouches_only_as_far_as_it_may_whether_it_is_in_the_file_or_comes_along()
         );
     }
     let mut cluster = secured(1, &ca);
-    let (url, node) = (cluster.nodes[0].endpoint.clone(), &mut cluster.nodes[0]);
+    let url = cluster.nodes[0].endpoint.clone();
+    let node = &mut cluster.nodes[0];
     std::fs::write(file(node, "ca"), trusted).unwrap();
     std::fs::write(file(node, "crl"), lists).unwrap();
     node.add(&format!("--client-crl-file={}", file(node, "crl").display()));
@@ -119,7 +122,8 @@ fn a_certificate_is_refused_on_every_port_once_it_is_revoked() {
     let [first, second] =
         [1, 0x80].map(|serial: u64| ca.client(Some(&ca.issue(|it| it.serial_number = Some(serial.into()))), &TLS13));
     let mut cluster = secured(1, &ca);
-    let (ports, list) = (all_ports(&mut cluster.nodes[0]), file(&cluster.nodes[0], "crl"));
+    let ports = all_ports(&mut cluster.nodes[0]);
+    let list = file(&cluster.nodes[0], "crl");
     std::fs::write(&list, ca.revoke(1).der()).unwrap();
     ["client", "peer"].iter().for_each(|side| cluster.nodes[0].add(&format!("--{side}-crl-file={}", list.display())));
     cluster.start();
@@ -148,7 +152,8 @@ fn a_revocation_matches_issuer_and_serial() {
         it.distinguished_name.push(DnType::CommonName, DnValue::PrintableString("OTHER".try_into().unwrap()))
     });
     let mut cluster = secured(1, &root);
-    let (url, node) = (cluster.nodes[0].endpoint.clone(), &mut cluster.nodes[0]);
+    let url = cluster.nodes[0].endpoint.clone();
+    let node = &mut cluster.nodes[0];
     std::fs::write(file(node, "ca"), root.pem() + &issuing.pem() + &other.pem()).unwrap();
     std::fs::write(file(node, "crl"), issuing.revoke(9).pem().unwrap() + &respelled.revoke(5).pem().unwrap()).unwrap();
     node.add(&format!("--client-crl-file={}", file(node, "crl").display()));
@@ -168,7 +173,8 @@ fn names_must_be_allowed_and_members_must_come_from_where_they_say() {
     cluster.nodes[0].add("--peer-cert-allowed-cn=other,member");
     cluster.start();
     let node = &mut cluster.nodes[0];
-    let (clients, peers) = (node.endpoint.clone(), node.peer.clone());
+    let clients = node.endpoint.clone();
+    let peers = node.peer.clone();
     served(&clients, &of("b.example")).unwrap();
     refused(node, &clients, &of("c.example"), "none of the allowed names");
     let stranger = ca.issue(|it| it.distinguished_name.push(DnType::CommonName, "stranger"));
@@ -190,7 +196,8 @@ fn only_the_versions_and_suites_that_were_named_are_spoken() {
     cluster.nodes[0].add("--tls-max-version=TLS1.2");
     cluster.nodes[0].add("--cipher-suites=TLS_RSA_WITH_AES_128_CBC_SHA,TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305");
     cluster.start();
-    let (url, node) = (cluster.nodes[0].endpoint.clone(), &mut cluster.nodes[0]);
+    let url = cluster.nodes[0].endpoint.clone();
+    let node = &mut cluster.nodes[0];
     let mut connection = ClientConnection::new(older.clone(), "localhost".try_into().unwrap()).unwrap();
     connection.complete_io(&mut connect(&url)).unwrap();
     assert_eq!(
@@ -201,7 +208,8 @@ fn only_the_versions_and_suites_that_were_named_are_spoken() {
 
     // The hello of TLS 1.1: record, message, version, random, no session, one suite, no compression.
     let hello = [&[22, 3, 1, 0, 45, 1, 0, 0, 41, 3, 2][..], &[7; 32], &[0, 0, 2, 0xc0, 0x09, 1, 0]].concat();
-    let (mut stream, mut record) = (connect(&url), [0]);
+    let mut stream = connect(&url);
+    let mut record = [0];
     stream.write_all(&hello).and_then(|()| stream.read_exact(&mut record)).unwrap();
     assert_eq!(record, [21], "an alert");
 
@@ -217,7 +225,8 @@ fn handshakes_that_never_end_keep_nobody_out_and_are_ended() {
     let ca = Ca::new("ca");
     let mut cluster = secured(1, &ca);
     cluster.start();
-    let (url, began) = (&cluster.nodes[0].endpoint, Instant::now());
+    let url = &cluster.nodes[0].endpoint;
+    let began = Instant::now();
     let mut idle: Vec<_> = (0..600).map(|_| connect(url)).collect();
     idle.iter_mut().step_by(2).for_each(|stream| _ = stream.write(&[22, 3, 1]));
     served(url, &ca.client(Some(&ca.issue(|_| {})), &TLS13)).unwrap();
@@ -228,8 +237,10 @@ fn handshakes_that_never_end_keep_nobody_out_and_are_ended() {
 
 #[test]
 fn a_certificate_is_taken_when_its_key_has_come_too() {
-    let (old, new) = (Ca::new("old"), Ca::new("new"));
-    let (client, next) = (old.issue(|_| {}), new.issue(|_| {}));
+    let old = Ca::new("old");
+    let new = Ca::new("new");
+    let client = old.issue(|_| {});
+    let next = new.issue(|_| {});
     let mut cluster = secured(1, &old);
     cluster.start();
     let node = &mut cluster.nodes[0];
@@ -274,8 +285,10 @@ fn a_port_that_is_named_with_both_schemes_serves_both() {
 
 #[test]
 fn a_socket_takes_the_place_of_a_dead_one_and_of_nothing_else() {
-    let (mut cluster, mut second) = (Cluster::new(1), Cluster::new(1));
-    let (socket, other) = (cluster.directory().join("socket"), cluster.directory().join("other"));
+    let mut cluster = Cluster::new(1);
+    let mut second = Cluster::new(1);
+    let socket = cluster.directory().join("socket");
+    let other = cluster.directory().join("other");
     std::fs::write(&other, "text").unwrap();
     cluster.nodes[0].add(&format!("--listen-client-urls=unix://{}", socket.display()));
     cluster.start();

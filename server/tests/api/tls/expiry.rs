@@ -12,8 +12,10 @@ fn ending_in(year: i32) -> impl FnOnce(&mut CertificateParams) {
 
 #[tokio::test]
 async fn the_expiry_of_each_file_in_use_is_a_metric_that_follows_reloads() {
-    let (ca, short_lived) = (Ca::odd("ca", ending_in(2300)), Ca::odd("short-lived", ending_in(2200)));
-    let (mut cluster, metrics) = (secured(1, &ca), format!("http://127.0.0.1:{}", free_port()));
+    let ca = Ca::odd("ca", ending_in(2300));
+    let short_lived = Ca::odd("short-lived", ending_in(2200));
+    let mut cluster = secured(1, &ca);
+    let metrics = format!("http://127.0.0.1:{}", free_port());
     let node = &mut cluster.nodes[0];
     give(node, &ca.issue(ending_in(2100)));
     std::fs::write(file(node, "ca"), ca.pem() + &short_lived.pem()).unwrap();
@@ -26,7 +28,8 @@ async fn the_expiry_of_each_file_in_use_is_a_metric_that_follows_reloads() {
     cluster.start();
     let node = &mut cluster.nodes[0];
     let shows = |usage: &str, year| {
-        let (scrape, end) = (page(&metrics, "/metrics"), date_time_ymd(year, 1, 1).unix_timestamp());
+        let scrape = page(&metrics, "/metrics");
+        let end = date_time_ymd(year, 1, 1).unix_timestamp();
         let ports = if usage == "client-cert" { &["peer"][..] } else { &["client", "peer"] };
         ports.iter().all(|port| scrape.contains(&format!("port=\"{port}\",usage=\"{usage}\"}} {end}\n")))
     };

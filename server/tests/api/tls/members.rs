@@ -36,17 +36,22 @@ fn like(node: &Node) -> Tls {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn all_certificates_and_the_ca_are_replaced_under_load_and_no_call_fails() {
-    let (old, new) = (Ca::new("old"), Ca::new("new"));
+    let old = Ca::new("old");
+    let new = Ca::new("new");
     let mut cluster = secured(3, &old);
     cluster.start();
-    let (done, mut writers) = (Arc::new(AtomicBool::new(false)), Vec::new());
+    let done = Arc::new(AtomicBool::new(false));
+    let mut writers = Vec::new();
     for (index, node) in cluster.nodes.iter().enumerate() {
         // Each has the files of another member, and so is a step ahead of its own, or behind.
-        let (url, tls, done) = (node.endpoint.clone(), like(&cluster.nodes[(index + 1) % 3]), done.clone());
+        let url = node.endpoint.clone();
+        let tls = like(&cluster.nodes[(index + 1) % 3]);
+        let done = done.clone();
         writers.push(tokio::spawn(async move {
             let connect = async || KvClient::new(dial(&url, Some(&tls), |endpoint| endpoint).await.unwrap());
             let put = pb::PutRequest { key: "k".into(), ..Default::default() };
-            let (mut standing, mut calls) = (connect().await, 0);
+            let mut standing = connect().await;
+            let mut calls = 0;
             while !done.load(Ordering::Relaxed) {
                 standing.put(put.clone()).await.unwrap();
                 connect().await.put(put.clone()).await.unwrap();
@@ -121,11 +126,14 @@ fn members_meet_on_sockets_in_the_file_system_with_another_certificate_for_calli
 /// Members without certificates cannot connect to a converted one, so they depend on its connections.
 #[tokio::test(flavor = "multi_thread")]
 async fn members_move_to_peer_tls_one_at_a_time() {
-    let (ca, mut cluster) = (Ca::new("ca"), Cluster::serving(3));
+    let ca = Ca::new("ca");
+    let mut cluster = Cluster::serving(3);
     for turn in 0..3 {
         let next = cluster.nodes[(turn + 1) % 3].endpoint.clone();
-        let (client, node) = (Client::connect([next], None).await.unwrap(), &mut cluster.nodes[turn]);
-        let (members, old) = (client.member_list().await.unwrap(), node.peer.clone());
+        let client = Client::connect([next], None).await.unwrap();
+        let node = &mut cluster.nodes[turn];
+        let members = client.member_list().await.unwrap();
+        let old = node.peer.clone();
         let id = members.members().iter().find(|member| member.peer_urls().contains(&old)).unwrap().id();
         node.rewrite_urls(&old, &old.replace("http:", "https:"));
         until("the URL is updated", async || client.member_update(id, [node.peer.clone()]).await.is_ok()).await;
@@ -151,7 +159,8 @@ fn members_connect_although_each_name_lookup_takes_seconds() {
     let named = |node: &Node| node.peer.replace("http://127.0.0.1", "https://peer.invalid");
     let members = Vec::from_iter(cluster.nodes.iter().map(|node| format!("{}={}", node.name, named(node)))).join(",");
     for node in &mut cluster.nodes {
-        let (advertised, listening) = (named(node), node.peer.replace("http:", "https:"));
+        let advertised = named(node);
+        let listening = node.peer.replace("http:", "https:");
         node.environment("LD_PRELOAD", &resolver);
         node.add("--peer-auto-tls");
         node.add(&format!("--initial-cluster={members}"));

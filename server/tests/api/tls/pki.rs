@@ -57,7 +57,8 @@ impl Ca {
 
     /// Another certificate for the key of this CA. It is self-signed if there is no `issuer`.
     pub fn reissued(&self, name: &str, issuer: Option<&Ca>) -> String {
-        let (params, key) = (params(name, true), self.0.key());
+        let params = params(name, true);
+        let key = self.0.key();
         issuer.map_or_else(|| params.self_signed(key), |issuer| params.signed_by(key, &issuer.0)).unwrap().pem()
     }
 
@@ -71,13 +72,15 @@ impl Ca {
 
     /// For `member` on loopback, unless that is changed.
     pub fn issue(&self, change: impl FnOnce(&mut CertificateParams)) -> Identity {
-        let (mut params, key) = (params("member", false), KeyPair::generate().unwrap());
+        let mut params = params("member", false);
+        let key = KeyPair::generate().unwrap();
         change(&mut params);
         Identity { certificates: params.signed_by(&key, &self.0).unwrap().pem(), key: key.serialize_pem() }
     }
 
     pub fn revoke(&self, serial: u64) -> rcgen::CertificateRevocationList {
-        let (this_update, next_update) = (date_time_ymd(2020, 1, 1), date_time_ymd(3000, 1, 1));
+        let this_update = date_time_ymd(2020, 1, 1);
+        let next_update = date_time_ymd(3000, 1, 1);
         let revoked = RevokedCertParams {
             serial_number: serial.into(),
             revocation_time: this_update,

@@ -40,9 +40,11 @@ fn configure(node: &mut Node, trusted: &str, list: &[u8]) {
 #[test]
 fn a_revoked_ca_counts_however_the_chain_is_split_between_the_file_and_the_client() {
     let root = Ca::new("root");
-    let (mut trusted, mut clients) = (root.pem(), Vec::new());
+    let mut trusted = root.pem();
+    let mut clients = Vec::new();
     for in_file in 0..16 {
-        let (cas, mut sent) = (hierarchy(&root, &in_file.to_string()), String::new());
+        let cas = hierarchy(&root, &in_file.to_string());
+        let mut sent = String::new();
         let leaf = cas[2].issue(|_| {});
         for (bit, pem) in cas.iter().map(Ca::pem).chain([leaf.certificates.clone()]).enumerate() {
             if in_file >> bit & 1 == 1 { &mut trusted } else { &mut sent }.push_str(&pem);
@@ -69,12 +71,14 @@ fn only_a_valid_chain_around_the_revoked_certificate_restores_trust() {
     // This CA has the name of the revoked one, but another key. Its own certificate is not known.
     let successor = below(&below(&root, "department", SERIAL + 1), "successor", 1);
     // Only the cross-signed certificate of this root is revoked.
-    let (partner, no_ca) = (below(&root, "partner", SERIAL), root.intermediate(|it| it.is_ca = IsCa::ExplicitNoCa));
+    let partner = below(&root, "partner", SERIAL);
+    let no_ca = root.intermediate(|it| it.is_ca = IsCa::ExplicitNoCa);
     let trusted = [&issuing, &team, &department, &root, &successor, &partner].map(Ca::pem).concat();
     let mut cluster = secured(1, &root);
     configure(&mut cluster.nodes[0], &(trusted + &partner.reissued("partner", None)), root.revoke(SERIAL).der());
     cluster.start();
-    let (url, node) = (cluster.nodes[0].endpoint.clone(), &mut cluster.nodes[0]);
+    let url = cluster.nodes[0].endpoint.clone();
+    let node = &mut cluster.nodes[0];
     let client = |ca: &Ca, chain: &str| root.client(Some(&sending(ca.issue(|_| {}), chain)), &TLS13);
     for issuer in [None, Some(&issuing), Some(&no_ca), Some(&Ca::new("root"))] {
         let chain = department.reissued("department", issuer) + &issuer.map(Ca::pem).unwrap_or_default();
@@ -88,7 +92,8 @@ fn only_a_valid_chain_around_the_revoked_certificate_restores_trust() {
 #[test]
 fn a_member_does_not_connect_to_a_peer_below_a_revoked_ca() {
     let root = Ca::new("root");
-    let (cas, mut cluster) = (hierarchy(&root, ""), secured(2, &root));
+    let cas = hierarchy(&root, "");
+    let mut cluster = secured(2, &root);
     configure(&mut cluster.nodes[0], &(root.pem() + &cas.each_ref().map(Ca::pem).concat()), root.revoke(SERIAL).der());
     give(&cluster.nodes[1], &cas[2].issue(|_| {}));
     cluster.nodes[1].start();

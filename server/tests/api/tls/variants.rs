@@ -145,7 +145,8 @@ fn both(ca: &Ca, etcd: PathBuf) -> [Cluster; 2] {
 #[test]
 fn client_certificates_are_accepted_as_by_etcd() {
     let (Some(etcd), true) = (support::reference("etcd"), has_openssl()) else { return };
-    let (ca, directory) = (Ca::new("ca"), tempfile::tempdir().unwrap());
+    let ca = Ca::new("ca");
+    let directory = tempfile::tempdir().unwrap();
     let mut variants = Vec::new();
     for (number, (chain, accepted)) in CHAINS.iter().enumerate() {
         variants.push((
@@ -192,7 +193,8 @@ fn a_common_name_of_any_string_type_identifies_the_client() {
     if !has_openssl() {
         return;
     }
-    let (ca, directory) = (Ca::new("ca"), tempfile::tempdir().unwrap());
+    let ca = Ca::new("ca");
+    let directory = tempfile::tempdir().unwrap();
     let clients =
         ["MASK:0x4", "MASK:0x800", "utf8only"].map(|mask| generate(directory.path(), "zoë_1", &["", ""], mask));
     let mut cluster = secured(1, &ca);
@@ -208,7 +210,8 @@ fn a_common_name_of_any_string_type_identifies_the_client() {
 #[test]
 fn a_key_is_read_whatever_its_label_and_its_surroundings() {
     let (Some(etcd), true) = (support::reference("etcd"), has_openssl()) else { return };
-    let (ca, directory) = (Ca::new("ca"), tempfile::tempdir().unwrap());
+    let ca = Ca::new("ca");
+    let directory = tempfile::tempdir().unwrap();
     for (key, convert, label, written) in [
         ("key:-newkey,rsa:2048", "rsa -traditional", "RSA PRIVATE", "PRIVATE"),
         ("key:-newkey,rsa:2048", "pkey", "PRIVATE", "RSA PRIVATE"),

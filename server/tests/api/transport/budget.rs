@@ -38,7 +38,8 @@ pub fn filled(megabytes: usize) -> Cluster {
 }
 
 pub fn metric(cluster: &Cluster, name: &str) -> usize {
-    let (page, series) = (once(cluster, "GET /metrics HTTP/1.0"), format!("{name}{{limit=\"bytes_in_flight\"}} "));
+    let page = once(cluster, "GET /metrics HTTP/1.0");
+    let series = format!("{name}{{limit=\"bytes_in_flight\"}} ");
     page.lines().find_map(|line| line.strip_prefix(&series)?.parse().ok()).expect(name)
 }
 
@@ -52,7 +53,8 @@ pub fn until(what: &str, mut is_so: impl FnMut() -> bool) {
 
 /// The member may close them while they still write.
 fn connections(cluster: &Cluster, kind: Misbehavior, count: usize) -> Vec<TcpStream> {
-    let (bytes, sockets) = (kind.bytes(), (0..count).map(|_| tcp(&cluster.nodes[0].endpoint)));
+    let bytes = kind.bytes();
+    let sockets = (0..count).map(|_| tcp(&cluster.nodes[0].endpoint));
     sockets.inspect(|socket| _ = (&mut &*socket).write_all(&bytes)).collect()
 }
 
@@ -128,7 +130,9 @@ fn unread_ranges_stay_within_the_budget_with_tls() {
 #[test]
 fn responses_larger_than_the_budget_are_sent_whole() {
     let cluster = filled(40);
-    let (mut client, before, keys) = (Client::to(&cluster), peak_mebibytes(&cluster), 400);
+    let mut client = Client::to(&cluster);
+    let before = peak_mebibytes(&cluster);
+    let keys = 400;
     let mut range = |odd: &[(&str, &str)], request: &[u8]| {
         let mut answer = client.call("KV/Range", odd, request);
         assert_eq!(answer.status(), "200 0");
@@ -168,7 +172,8 @@ fn responses_larger_than_the_budget_are_sent_whole() {
 #[test]
 fn an_unread_deletion_with_prev_kv_holds_two_parts_of_its_response() {
     let cluster = filled(20);
-    let (before, mut deaf) = (peak_mebibytes(&cluster), Socket::to(&cluster, 0));
+    let before = peak_mebibytes(&cluster);
+    let mut deaf = Socket::to(&cluster, 0);
     let delete = request("KV/DeleteRange", "key: 'big/' range_end: 'big0' prev_kv: true");
     deaf.send(&misbehavior::calls("KV/DeleteRange", None, 1, &delete, END_STREAM, 0));
     deaf.until(HEADERS);
@@ -319,7 +324,8 @@ fn steady_readers_keep_their_responses_while_others_wait_for_the_memory() {
     let request = format!("POST /v3/kv/range HTTP/1.0\r\nContent-Length: {}\r\n\r\n{range}", range.len());
     let url = &cluster.nodes[0].endpoint;
     let read_slowly = || {
-        let (mut socket, mut response) = (tcp(url), Vec::new());
+        let mut socket = tcp(url);
+        let mut response = Vec::new();
         socket.write_all(request.as_bytes()).unwrap();
         while 0 < (&socket).take(50_000).read_to_end(&mut response).unwrap() {
             std::thread::sleep(Duration::from_millis(60));
@@ -409,11 +415,14 @@ fn unread_lists_of_a_lease_s_keys_and_of_permissions_stay_within_the_budget() {
 
 /// Passes on all that a client sends, and what the member sends slowly.
 fn slow_link(cluster: &Cluster) -> String {
-    let (listener, endpoint) = (std::net::TcpListener::bind("127.0.0.1:0").unwrap(), cluster.nodes[0].endpoint.clone());
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let endpoint = cluster.nodes[0].endpoint.clone();
     let address = listener.local_addr().unwrap().to_string();
     std::thread::spawn(move || {
-        let (mut client, mut member) = (listener.accept().unwrap().0, tcp(&endpoint));
-        let (from, mut to) = (client.try_clone().unwrap(), member.try_clone().unwrap());
+        let mut client = listener.accept().unwrap().0;
+        let mut member = tcp(&endpoint);
+        let from = client.try_clone().unwrap();
+        let mut to = member.try_clone().unwrap();
         std::thread::spawn(move || forward_with_a_short_timeout(from, &mut to));
         let mut buffer = [0; 1 << 16];
         while let Ok(bytes @ 1..) = std::io::Read::read(&mut member, &mut buffer) {

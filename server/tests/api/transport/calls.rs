@@ -109,7 +109,8 @@ fn a_unary_call_is_its_first_message() {
 
 #[test]
 fn a_message_that_cannot_be_read_ends_its_call() {
-    let (large, garbage) = (prefixed(0, &vec![0; 3 << 20]), prefixed(0, &[0xff]));
+    let large = prefixed(0, &vec![0; 3 << 20]);
+    let garbage = prefixed(0, &[0xff]);
     let too_large = "200 8 grpc: received message larger than max (3145728 vs. 2097152)";
     let cases = [
         (GZIP, packed(&large), "200 8 grpc: received message after decompression larger than max 2097152"),
@@ -158,8 +159,8 @@ fn the_server_keeps_a_deadline() {
 fn who_compresses_is_answered_so_and_nobody_else() {
     for cluster in ours_and_etcd("") {
         let mut client = Client::to(&cluster);
-        let (plain, gzip) =
-            (client.watch(), client.open(STREAMS[0], GZIP, &packed(&request(STREAMS[0], WATCH)), false));
+        let plain = client.watch();
+        let gzip = client.open(STREAMS[0], GZIP, &packed(&request(STREAMS[0], WATCH)), false);
         assert!(client.next::<pb::WatchResponse>(gzip).0.created);
         check("a put", client.call("KV/Put", GZIP, &packed(&put(100_000))), "200 0");
         let (event, is_packed) = client.next::<pb::WatchResponse>(gzip);

@@ -74,7 +74,9 @@ fn a_connection_survives_a_late_last_chunk_and_a_half_close() {
 #[test]
 fn a_client_that_waits_is_asked_for_an_oversized_body_before_it_is_rejected() {
     let cluster = ours("--max-request-bytes=1000");
-    let (mut socket, mut responses, body) = (tcp(&cluster.nodes[0].endpoint), String::new(), " ".repeat(20 << 20));
+    let mut socket = tcp(&cluster.nodes[0].endpoint);
+    let mut responses = String::new();
+    let body = " ".repeat(20 << 20);
     write!(socket, "{RANGE}Expect: 100-continue\r\nContent-Length: {}\r\n\r\n{body}{LAST}\r\n\r\n", body.len())
         .unwrap();
     socket.read_to_string(&mut responses).unwrap();
@@ -87,7 +89,8 @@ fn metrics_are_compressed_on_request() {
         for (accepted, is_compressed) in
             [("gzip", true), ("deflate, gzip;q=0.5", true), ("gzip;q=0", false), ("br", false)]
         {
-            let (mut socket, mut text) = (tcp(&cluster.nodes[0].endpoint), String::new());
+            let mut socket = tcp(&cluster.nodes[0].endpoint);
+            let mut text = String::new();
             write!(socket, "GET /metrics HTTP/1.0\r\nAccept-Encoding: {accepted}\r\n\r\n").unwrap();
             let mut response = Response::read(socket);
             assert_eq!(response.head.contains("content-encoding: gzip"), is_compressed, "{accepted}");

@@ -13,7 +13,8 @@ fn a_silent_connection_ends_and_an_idle_one_that_answers_pings_stays() {
     std::thread::scope(|threads| {
         for cluster in &clusters {
             for watches in [false, true] {
-                let (began, mut silent) = (Instant::now(), Socket::to(cluster, WIDE));
+                let began = Instant::now();
+                let mut silent = Socket::to(cluster, WIDE);
                 threads.spawn(move || {
                     if watches {
                         silent.begin(1, "Watch/Watch");

@@ -24,7 +24,8 @@ const CORS: [(&str, &str); 3] = [
 
 /// Sends these lines, and reads until the server closes.
 pub fn once(cluster: &Cluster, request: &str) -> String {
-    let (mut stream, mut answer) = (tcp(&cluster.nodes[0].endpoint), String::new());
+    let mut stream = tcp(&cluster.nodes[0].endpoint);
+    let mut answer = String::new();
     stream.write_all(format!("{request}\r\n\r\n").as_bytes()).expect("sent");
     stream.read_to_string(&mut answer).expect("an answer, and the end");
     answer
@@ -34,7 +35,8 @@ pub fn once(cluster: &Cluster, request: &str) -> String {
 pub fn http(stream: &mut TcpStream, request: &str) -> String {
     stream.write_all(format!("{request} HTTP/1.1\r\nHost: x\r\n\r\n").as_bytes()).expect("sent");
     let mut stream = BufReader::new(stream);
-    let (mut head, mut length) = (String::new(), 0);
+    let mut head = String::new();
+    let mut length = 0;
     while !head.ends_with("\r\n\r\n") {
         let from = head.len();
         assert!(0 < stream.read_line(&mut head).expect("an answer"), "{head}");

@@ -67,8 +67,10 @@ fn a_client_that_reads_nothing_costs_bounded_memory_and_stops_nobody() {
     ] {
         let cluster = ours("");
         goes_on(&mut Client::to(&cluster));
-        let (before, mut deaf) = (peak_mebibytes(&cluster), Socket::to(&cluster, window));
-        let (path, request) = (path(name), request(name, text));
+        let before = peak_mebibytes(&cluster);
+        let mut deaf = Socket::to(&cluster, window);
+        let path = path(name);
+        let request = request(name, text);
         let call = |stream| [frames::headers(stream, 0, &frames::call(&path)), frame(DATA, flags, stream, &request)];
         deaf.send(&(1..2 * CALLS).step_by(2).flat_map(call).collect::<Vec<_>>().concat());
         deaf.until(HEADERS);
@@ -84,7 +86,8 @@ fn a_client_that_reads_nothing_costs_bounded_memory_and_stops_nobody() {
 
 /// Waits until the member answers a good many reads without growing.
 pub fn comes_to_rest(cluster: &Cluster) {
-    let (mut client, mut peak) = (Client::to(cluster), 0);
+    let mut client = Client::to(cluster);
+    let mut peak = 0;
     while std::mem::replace(&mut peak, peak_mebibytes(cluster)) < peak {
         (0..50).for_each(|_| _ = client.ok("KV/Range", "key: 'none'"));
     }
@@ -97,7 +100,9 @@ async fn three_hundred_large_puts_and_gets_at_once_on_one_connection_all_succeed
     let kv = KvClient::connect(cluster.nodes[0].endpoint.clone()).await.expect("it serves");
     let bytes: bytes::Bytes = (0..MIB + CALLS).map(|at| (at % 251) as u8).collect();
     let put_and_get = async |number: usize| {
-        let (mut kv, key, value) = (kv.clone(), number.to_string(), bytes.slice(number..number + MIB));
+        let mut kv = kv.clone();
+        let key = number.to_string();
+        let value = bytes.slice(number..number + MIB);
         let put = pb::PutRequest { key: key.clone().into(), value: value.clone(), ..Default::default() };
         kv.put(put).await.expect("a put");
         let read = kv.range(pb::RangeRequest { key: key.into(), ..Default::default() }).await.expect("a get");
@@ -110,7 +115,8 @@ async fn three_hundred_large_puts_and_gets_at_once_on_one_connection_all_succeed
 fn calls_beyond_a_connections_share_wait_and_all_are_answered() {
     const CALLS: u32 = 50;
     let cluster = ours("--max-calls-per-connection=2");
-    let (mut socket, path) = (Socket::to(&cluster, WIDE), path("KV/Put"));
+    let mut socket = Socket::to(&cluster, WIDE);
+    let path = path("KV/Put");
     let call = |stream| [frames::headers(stream, 0, &frames::call(&path)), frame(DATA, END_STREAM, stream, &put(1))];
     socket.send(&(1..2 * CALLS).step_by(2).flat_map(call).collect::<Vec<_>>().concat());
     (0..CALLS).for_each(|_| _ = socket.until(DATA));
@@ -137,7 +143,8 @@ fn new_watches_of_a_client_that_reads_nothing_wait_for_room() {
     // Room for 2 MiB of responses beside the largest.
     let cluster = ours(&format!("--max-bytes-per-connection={}", 16 * MIB));
     assert_eq!(Client::to(&cluster).call("KV/Put", &[], &put(MIB)).status(), "200 0");
-    let (mut deaf, path) = (Socket::to(&cluster, 0), path("Watch/Watch"));
+    let mut deaf = Socket::to(&cluster, 0);
+    let path = path("Watch/Watch");
     let create = request("Watch/Watch", "create_request { key: 'k' start_revision: 2 }");
     for stream in (1..2 * STREAMS).step_by(2) {
         deaf.send(&[frames::headers(stream, 0, &frames::call(&path)), frame(DATA, 0, stream, &create)].concat());

@@ -70,7 +70,8 @@ fn idle_streams_keep_no_memory_of_large_messages() {
     let cluster = filled(0);
     let script = Script::new(Protocol::WebSocket, Behavior::IdleAfterLarge);
     let _sockets = [(); 4].map(|()| {
-        let (socket, mut start) = (tcp(&cluster.nodes[0].endpoint), [0; 20]);
+        let socket = tcp(&cluster.nodes[0].endpoint);
+        let mut start = [0; 20];
         script.send(&socket).unwrap();
         Response::read(&socket).body.read_exact(&mut start).unwrap();
         assert!(String::from_utf8_lossy(&start).contains("result"));
@@ -83,7 +84,8 @@ fn idle_streams_keep_no_memory_of_large_messages() {
 fn reflection_streams_cost_little_memory() {
     let cluster = filled(0);
     let fields = frames::call("/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo");
-    let (before, list_services) = (peak_mebibytes(&cluster), frames::prefixed(0, b"\x3a\x01*"));
+    let before = peak_mebibytes(&cluster);
+    let list_services = frames::prefixed(0, b"\x3a\x01*");
     let _sockets = [(); 5].map(|()| {
         let mut socket = Socket::to(&cluster, WIDE);
         for stream in (1..200).step_by(2) {

@@ -76,7 +76,8 @@ pub struct Client {
 impl Client {
     pub fn to(cluster: &Cluster) -> Client {
         let limits = Limits { stream_window: frames::WIDE, connection_window: frames::WIDE, ..Limits::default() };
-        let (socket, http2) = (tcp(&cluster.nodes[0].endpoint), Connection::client(limits, Duration::ZERO));
+        let socket = tcp(&cluster.nodes[0].endpoint);
+        let http2 = Connection::client(limits, Duration::ZERO);
         let mut client = Client { socket, http2, input: BytesMut::new(), answers: BTreeMap::new() };
         // The server's settings.
         client.turn();

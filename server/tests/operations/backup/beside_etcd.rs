@@ -43,7 +43,8 @@ async fn each_system_serves_what_each_has_saved() {
         let client = started(&mut old);
         fill(&client).await;
         client.script(USERS).await;
-        let (file, expected) = (old.directory().join("backup.db"), contents(&as_root(client).await).await);
+        let file = old.directory().join("backup.db");
+        let expected = contents(&as_root(client).await).await;
         let flags = ["--endpoints", &old.nodes[0].endpoint, "--user=root:open sesame", "snapshot", "save"];
         said(Command::new(&etcdctl).args(flags).arg(&file)).unwrap();
         for format in ["simple", "json", "fields", "table"] {
@@ -80,7 +81,8 @@ async fn a_bumped_revision_means_the_same_and_survives_the_next_move() {
     let (Some((mut old, _)), Some((mut theirs, etcdutl))) = (system(false), system(true)) else { return };
     let client = started(&mut old);
     fill(&client).await;
-    let (file, bump) = (keep(&old, "backup", &save(&client).await), ["--bump-revision", "1000", "--mark-compacted"]);
+    let file = keep(&old, "backup", &save(&client).await);
+    let bump = ["--bump-revision", "1000", "--mark-compacted"];
     let [mut ours, mut copied, mut back] = [false, false, true].map(|is_etcd| system(is_etcd).unwrap());
     restore(etcdutl, &file, &theirs.nodes[0], &bump).unwrap();
     restore(ours.1, &file, &ours.0.nodes[0], &bump).unwrap();
@@ -94,7 +96,8 @@ async fn a_bumped_revision_means_the_same_and_survives_the_next_move() {
     let hash = client.ok("Maintenance/HashKV", "").await;
     restore(back.1, &bumped, &back.0.nodes[0], &[]).unwrap();
 
-    let (etcd, mut later) = (started(&mut theirs), Vec::new());
+    let etcd = started(&mut theirs);
+    let mut later = Vec::new();
     let expected = etcd.ok("KV/Range", ALL).await;
     assert!(expected.starts_with("header{revision:1033}"));
     for client in [etcd, client, started(&mut copied.0), started(&mut back.0)] {

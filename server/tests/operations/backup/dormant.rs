@@ -26,7 +26,8 @@ const PERMISSIONS: [(&str, i32, &str, &str); 6] = [
 /// The backup of an empty store with authentication enabled, and with these users and roles, in order. It has no checksum.
 pub(super) fn with_rows(backup: &Bytes, users: &[User], roles: &[Role]) -> Bytes {
     let write = |layout| {
-        let (mut reader, mut writer) = (Reader::open(backup).unwrap(), Writer::new(layout));
+        let mut reader = Reader::open(backup).unwrap();
+        let mut writer = Writer::new(layout);
         for bucket in reader.buckets().unwrap() {
             let name = str::from_utf8(&bucket.name).unwrap();
             match name {
@@ -76,7 +77,8 @@ async fn grants_that_etcd_does_not_honour_stay_without_effect() {
         restore(tool, &file, &restored.nodes[0], &["--skip-hash-check"]).unwrap();
         restored.nodes[0].program = server.unwrap_or(restored.nodes[0].program.clone());
         restored.start();
-        let (nobody, mut allowed) = (Rpc::to(&restored.nodes[0].endpoint), Vec::new());
+        let nobody = Rpc::to(&restored.nodes[0].endpoint);
+        let mut allowed = Vec::new();
         for name in users.iter().map(|user| str::from_utf8(&user.name).unwrap()) {
             let Ok(login) = nobody.call("Auth/Authenticate", &format!("name: '{name}' password: 'secret'")).await
             else {
@@ -84,7 +86,8 @@ async fn grants_that_etcd_does_not_honour_stay_without_effect() {
                 continue;
             };
             let client = nobody.with("token", login.split('"').nth(1).unwrap());
-            let (put, range) = (client.call("KV/Put", "key: 'k'"), client.call("KV/Range", "key: 'b' range_end: 'y'"));
+            let put = client.call("KV/Put", "key: 'k'");
+            let range = client.call("KV/Range", "key: 'b' range_end: 'y'");
             allowed.extend((put.await.is_ok() || range.await.is_ok()).then_some(name));
         }
         assert_eq!(allowed, ["a-valid", "root"], "{:?}", restored.nodes[0].program);

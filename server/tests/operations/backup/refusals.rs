@@ -21,7 +21,8 @@ fn replaced(file: &[u8], old: &[u8], new: &[u8]) -> Vec<u8> {
 
 #[tokio::test]
 async fn a_damaged_backup_is_refused_by_the_name_of_its_fault() {
-    let (good, cluster) = (small_backup().await, Cluster::new(1));
+    let good = small_backup().await;
+    let cluster = Cluster::new(1);
     let bare = &good[..good.len() - 32];
     let (checked, unchecked): (&[&str], &[&str]) = (&[], &["--skip-hash-check"]);
     for (bytes, flags, fault, has_status) in [
@@ -53,7 +54,8 @@ async fn a_damaged_backup_is_refused_by_the_name_of_its_fault() {
 #[tokio::test]
 async fn flags_that_do_not_fit_and_data_that_are_there_are_refused() {
     let mut cluster = Cluster::new(2);
-    let (file, node) = (keep(&cluster, "backup", &small_backup().await), &mut cluster.nodes[0]);
+    let file = keep(&cluster, "backup", &small_backup().await);
+    let node = &mut cluster.nodes[0];
     for (flags, fault) in [
         (&["--bump-revision=5"][..], "Some(128): Error: --mark-compacted required"),
         (&["--mark-compacted"], "Some(128): Error: --mark-compacted required"),

@@ -22,7 +22,8 @@ async fn a_backup_is_of_the_moment_at_which_it_began_whatever_comes_meanwhile() 
     for number in 0..12 {
         writer.put("large", vec![number; 1 << 20], None).await.unwrap();
     }
-    let (expected, mut streams) = (contents(&client()).await, Vec::new());
+    let expected = contents(&client()).await;
+    let mut streams = Vec::new();
     for _ in 0..4 {
         streams.push(client().open("Maintenance/Snapshot", "").await.unwrap());
     }
@@ -65,7 +66,8 @@ async fn the_last_member_gives_a_backup_and_the_restored_one_takes_new_members()
 
 #[tokio::test]
 async fn members_of_different_backups_make_no_cluster() {
-    let (old, mut new) = (Cluster::serving(1), Cluster::new(2));
+    let old = Cluster::serving(1);
+    let mut new = Cluster::new(2);
     for node in &mut new.nodes {
         let client = Rpc::to(&old.nodes[0].endpoint);
         client.ok("KV/Put", "key: 'a'").await;
@@ -78,7 +80,8 @@ async fn members_of_different_backups_make_no_cluster() {
 
 #[tokio::test]
 async fn a_member_that_has_lost_the_revision_bump_gets_it_back() {
-    let (old, mut new) = (Cluster::serving(1), Cluster::new(2));
+    let old = Cluster::serving(1);
+    let mut new = Cluster::new(2);
     let file = keep(&old, "backup", &save(&Rpc::to(&old.nodes[0].endpoint)).await);
     for node in &new.nodes {
         restore(util(), &file, node, &["--bump-revision=1000", "--mark-compacted"]).unwrap();

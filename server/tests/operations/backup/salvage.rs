@@ -21,8 +21,8 @@ fn restored(file: &Path) -> (Cluster, Rpc) {
 /// Overwrites the first byte of a text in the files of a folder.
 fn spoil(cluster: &Cluster, folder: &str, text: &str) {
     for entry in fs::read_dir(cluster.nodes[0].data().join("member").join(folder)).unwrap() {
-        let (file, mut bytes) =
-            (fs::File::options().read(true).write(true).open(entry.unwrap().path()).unwrap(), Vec::new());
+        let file = fs::File::options().read(true).write(true).open(entry.unwrap().path()).unwrap();
+        let mut bytes = Vec::new();
         (&file).take(1 << 16).read_to_end(&mut bytes).unwrap();
         if let Some(at) = bytes.windows(text.len()).position(|window| window == text.as_bytes()) {
             file.write_all_at(&[!bytes[at]], at as u64).unwrap();

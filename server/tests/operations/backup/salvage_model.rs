@@ -51,7 +51,8 @@ impl History {
     async fn random(seed: u64, chance: &mut Chance) -> History {
         let disk = TestDisk::new();
         let wal = Wal::create(disk.shared(), options(16 << 10)).await.unwrap();
-        let (state, earlier) = (State::new(Store::new(), Cluster::default()), disk.copy());
+        let state = State::new(Store::new(), Cluster::default());
+        let earlier = disk.copy();
         let (checkpoint, model) = Default::default();
         let mut it = History {
             disk,
@@ -66,7 +67,9 @@ impl History {
         };
         it.wal.set_only_member();
         it.grant().await;
-        let (saved_at, secured_at, copied_at) = (60 + chance.below(80), chance.below(60), chance.below(150));
+        let saved_at = 60 + chance.below(80);
+        let secured_at = chance.below(60);
+        let copied_at = chance.below(150);
         for step in 0..150 {
             // Long keys give the checkpoint several blocks.
             let key = format!("{:02}", chance.below(50)).repeat(if seed % 4 < 2 { 1 } else { 1_000 });
@@ -78,8 +81,8 @@ impl History {
                 it.earlier = it.disk.copy();
             }
             if step == saved_at {
-                let (ids, (index, term)) =
-                    (Ids { cluster: IDENTITY.cluster_id, member: IDENTITY.member_id }, it.wal.last());
+                let ids = Ids { cluster: IDENTITY.cluster_id, member: IDENTITY.member_id };
+                let (index, term) = it.wal.last();
                 write_initial(&it.disk.shared(), ids, &it.state, it.wal.values().log_start(index, term)).await.unwrap();
                 it.checkpoint = format!("checkpoint/{:016x}.ckpt", index.0);
             }
@@ -113,9 +116,10 @@ impl History {
     }
 
     async fn write(&mut self, key: Key, chance: &mut Chance) {
-        let (name, value) =
-            (Bytes::copy_from_slice(&key), noise(8 + chance.below(200) as usize, chance.below(1 << 40)));
-        let (has_lease, keys) = (chance.one_in(8), self.model.len());
+        let name = Bytes::copy_from_slice(&key);
+        let value = noise(8 + chance.below(200) as usize, chance.below(1 << 40));
+        let has_lease = chance.one_in(8);
+        let keys = self.model.len();
         let put = pb::PutRequest {
             key: name.clone(),
             value: value.clone(),
@@ -180,7 +184,8 @@ impl History {
 
     /// Returns a damaged copy, and the affected files.
     async fn damaged(&self, chance: &mut Chance) -> (TestDisk, BTreeSet<String>) {
-        let (disk, newest) = (self.disk.copy(), u64::from(self.wal.current_segment()));
+        let disk = self.disk.copy();
+        let newest = u64::from(self.wal.current_segment());
         let mut files =
             BTreeSet::from_iter((0..chance.below(3)).map(|_| segment_path(1 + chance.below(newest) as u32)));
         files.extend(chance.one_in(2).then(|| self.checkpoint.clone()));
@@ -220,7 +225,8 @@ impl Versions for Current {
 
 /// Returns the keys in the snapshot file, and whether it has authentication enabled.
 async fn saved(salvaged: &Salvaged) -> (Keys, bool) {
-    let (mut snapshot, mut file) = (SnapshotFile::begin(&salvaged.state, &salvaged.values).await.unwrap(), Vec::new());
+    let mut snapshot = SnapshotFile::begin(&salvaged.state, &salvaged.values).await.unwrap();
+    let mut file = Vec::new();
     while let Some(bytes) = snapshot.next_bytes().await.unwrap() {
         file.extend_from_slice(&bytes);
     }
@@ -234,10 +240,13 @@ async fn the_report_accounts_for_every_difference_from_the_model() {
     for seed in 0..std::env::var("SALVAGE_SEEDS").map_or(4, |seeds| seeds.parse().unwrap()) {
         let chance = &mut Chance::new(seed);
         let history = History::random(seed, chance).await;
-        let (expected, has_auth) = (history.past.last().unwrap(), history.caller != Caller::Nobody);
+        let expected = history.past.last().unwrap();
+        let has_auth = history.caller != Caller::Nobody;
         for round in 0..25 {
-            let ((disk, files), stop_at_gap) = (history.damaged(chance).await, chance.one_in(5));
-            let (case, changes) = (format!("seed {seed}, round {round}, {files:?}"), disk.changes());
+            let (disk, files) = history.damaged(chance).await;
+            let stop_at_gap = chance.one_in(5);
+            let case = format!("seed {seed}, round {round}, {files:?}");
+            let changes = disk.changes();
             let salvaged = salvage(&disk.shared(), Options { stop_at_gap, allow_no_auth: false }).await;
             let is_refused = salvaged.as_ref().is_err_and(|reason| reason == AUTH_IS_LOST);
             let salvaged = if is_refused {
@@ -250,7 +259,8 @@ async fn the_report_accounts_for_every_difference_from_the_model() {
                 continue;
             }
             let salvaged = salvaged.expect(&case);
-            let ((found, is_enabled), report) = (saved(&salvaged).await, &salvaged.report);
+            let (found, is_enabled) = saved(&salvaged).await;
+            let report = &salvaged.report;
             assert_eq!(disk.changes(), changes, "{case}");
             assert_eq!(is_enabled || is_refused, has_auth, "{case}");
             for key in expected.keys().chain(found.keys()).filter(|key| expected.get(*key) != found.get(*key)) {

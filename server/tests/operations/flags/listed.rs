@@ -21,7 +21,8 @@ fn every_call_has_its_row() {
 #[test]
 fn every_flag_that_etcd_names_is_known() {
     let Some(etcd) = reference("etcd") else { return };
-    let (theirs, ours) = (said(Command::new(etcd).arg("--help")), said(&mut evenkeel(["--help"])));
+    let theirs = said(Command::new(etcd).arg("--help"));
+    let ours = said(&mut evenkeel(["--help"]));
     let flags: Vec<_> = theirs.lines().filter_map(|line| line.strip_prefix("  --")?.split([' ', '=']).next()).collect();
     assert!(90 < flags.len(), "{theirs}");
     // Its help still has these two, which it refuses.

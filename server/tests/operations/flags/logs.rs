@@ -13,7 +13,8 @@ use crate::support::{READY, TIMEOUT};
 fn a_full_file_makes_way_and_old_ones_go_by_number_or_age() {
     for limit in [r#""maxbackups":1"#, r#""MaxAge":30"#] {
         let logs = tempfile::tempdir().unwrap();
-        let (path, full) = (logs.path().join("etcd.log"), "earlier\n".repeat((1 << 17) - 1));
+        let path = logs.path().join("etcd.log");
+        let full = "earlier\n".repeat((1 << 17) - 1);
         for name in
             ["etcd.log", "etcd-2001-01-01T00-00-00.000.log.gz", "etcd-2002-01-01T00-00-00.000.log", "etcd-notes.log"]
         {
@@ -25,7 +26,8 @@ fn a_full_file_makes_way_and_old_ones_go_by_number_or_age() {
             &format!("--enable-log-rotation --log-rotation-config-json={json} --log-outputs=stderr,{}", path.display()),
         );
         cluster.start();
-        let (there, deadline) = (|script| shell(&format!("cd {:?}; {script}", logs.path())), Instant::now() + TIMEOUT);
+        let there = |script| shell(&format!("cd {:?}; {script}", logs.path()));
+        let deadline = Instant::now() + TIMEOUT;
         while there("LC_ALL=C ls | sed '/-200/!s/[0-9]/0/g'")
             != "etcd-0000-00-00T00-00-00.000.log.gz\netcd-notes.log\netcd.log\n"
         {
@@ -59,8 +61,8 @@ fn the_journal_gets_each_line_with_its_priority() {
 
 #[tokio::test]
 async fn control_characters_are_escaped_in_messages_and_fields() {
-    let (text, escaped) =
-        ("é\u{1b}\u{7f}\u{9b}\u{61c}\u{2028}\u{202e}\u{2066}", r"é\u001b\u007f\u009b\u061c\u2028\u202e\u2066\n.");
+    let text = "é\u{1b}\u{7f}\u{9b}\u{61c}\u{2028}\u{202e}\u{2066}";
+    let escaped = r"é\u001b\u007f\u009b\u061c\u2028\u202e\u2066\n.";
     for format in ["json", "console"] {
         let mut cluster = cluster(1, &format!("--log-format={format}"));
         cluster.nodes[0].environment("ETCD_UNKNOWN", format!("{text}\n.").as_ref());

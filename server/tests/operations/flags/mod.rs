@@ -56,7 +56,8 @@ async fn members(node: &Node) -> usize {
 
 async fn backup(cluster: &Cluster) -> PathBuf {
     let mut pieces = Rpc::to(&cluster.nodes[0].endpoint).open("Maintenance/Snapshot", "").await.unwrap();
-    let (mut bytes, file) = (Vec::new(), cluster.directory().join("backup"));
+    let mut bytes = Vec::new();
+    let file = cluster.directory().join("backup");
     while let Some(piece) = pieces.0.message().await.unwrap() {
         bytes.extend_from_slice(piece.get_field_by_name("blob").unwrap().as_bytes().unwrap());
     }
@@ -74,7 +75,8 @@ fn is_apart() -> bool {
     let prepare = r#"ip link set lo up; mount --bind /dev/null /etc/resolv.conf; mount -t tmpfs none /run; exec "$@""#;
     let apart = ["-rnm", "sh", "-ec", prepare, "-"];
     if Command::new("unshare").args(apart).arg("true").output().is_ok_and(|output| output.status.success()) {
-        let (program, thread) = (std::env::current_exe().unwrap(), std::thread::current());
+        let program = std::env::current_exe().unwrap();
+        let thread = std::thread::current();
         let report = said(
             Command::new("unshare").args(apart).arg(program).args(["--exact", thread.name().unwrap()]).env(MARK, "1"),
         );

@@ -30,7 +30,8 @@ fn answer(query: &[u8], ports: [u16; 2], is_udp: bool) -> Vec<u8> {
 }
 
 fn serve_names(ports: [u16; 2]) {
-    let (udp, tcp) = (UdpSocket::bind("127.0.0.1:53").unwrap(), TcpListener::bind("127.0.0.1:53").unwrap());
+    let udp = UdpSocket::bind("127.0.0.1:53").unwrap();
+    let tcp = TcpListener::bind("127.0.0.1:53").unwrap();
     std::thread::spawn(move || {
         let mut query = [0; 512];
         while let Ok((len, from)) = udp.recv_from(&mut query) {

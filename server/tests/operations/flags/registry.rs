@@ -37,7 +37,8 @@ async fn the_first_who_register_found_the_cluster_and_never_ask_again() {
 
 #[tokio::test]
 async fn the_registry_may_be_etcd_with_tls_and_users() {
-    let (mut registry, place) = (cluster(1, "--auto-tls --bcrypt-cost=4"), format!("127.0.0.1:{}", free_port()));
+    let mut registry = cluster(1, "--auto-tls --bcrypt-cost=4");
+    let place = format!("127.0.0.1:{}", free_port());
     let node = &mut registry.nodes[0];
     node.program = reference("etcd").unwrap_or(node.program.clone());
     node.add(&format!("--listen-client-urls={},https://{place}", node.endpoint));

@@ -31,7 +31,8 @@ fn respond(server: u8, query: &[u8], port: u16) -> Vec<u8> {
 }
 
 fn serve_names(server: u8, port: u16) {
-    let (socket, mut query) = (UdpSocket::bind(format!("127.0.0.{server}:53")).unwrap(), [0; 512]);
+    let socket = UdpSocket::bind(format!("127.0.0.{server}:53")).unwrap();
+    let mut query = [0; 512];
     std::thread::spawn(move || {
         while let Ok((len, from)) = socket.recv_from(&mut query) {
             let response = respond(server, &query[..len], port);
@@ -64,8 +65,8 @@ fn records_are_found_as_by_etcd_although_other_queries_fail() {
         std::fs::write("/run/resolv.conf", &configuration).unwrap();
         for path in [etcd.clone(), server()] {
             println!("{path:?} with {domain} and {configuration:?}");
-            let (flag, listen) =
-                (format!("--discovery-srv={domain}"), format!("--listen-addr=127.0.0.1:{}", free_port()));
+            let flag = format!("--discovery-srv={domain}");
+            let listen = format!("--listen-addr=127.0.0.1:{}", free_port());
             let mut gateway =
                 program(&path, ["gateway", "start", "--insecure-discovery", "--endpoints=", &flag, &listen]);
             let mut gateway = gateway.stderr(Stdio::piped()).spawn().unwrap();

@@ -9,7 +9,8 @@ use crate::support::{Cluster, evenkeel, reference, run};
 #[tokio::test]
 async fn by_the_name_etcdutl_it_answers_as_that() {
     let cluster = Cluster::serving(1);
-    let (node, ours) = (&cluster.nodes[0], cluster.directory().join("etcdutl"));
+    let node = &cluster.nodes[0];
+    let ours = cluster.directory().join("etcdutl");
     std::os::unix::fs::symlink(&node.program, &ours).unwrap();
     assert!(said(Command::new(&ours).args(["defrag", "--data-dir"]).arg(node.data())).contains("nothing to do"));
     let migrate = run(Command::new(&ours).args(["migrate", "--target-version", "3.6"]));

@@ -40,7 +40,8 @@ fn holds_it(dir: &Path) -> bool {
 #[tokio::test]
 async fn a_flag_that_is_forgotten_or_changed_and_a_disk_that_is_away_lose_nothing() {
     let (mut cluster, log) = with_key(true).await;
-    let (node, away) = (&mut cluster.nodes[0], log.with_extension("away"));
+    let node = &mut cluster.nodes[0];
+    let away = log.with_extension("away");
     node.kill();
     assert!(holds_it(&log) && !holds_it(node.data()));
     let advice = format!("start the member with --wal-dir={};", log.display());
@@ -61,8 +62,10 @@ async fn a_flag_that_is_forgotten_or_changed_and_a_disk_that_is_away_lose_nothin
 
 #[tokio::test]
 async fn another_members_log_is_left_alone() {
-    let ((mut one, log), (mut other, others_log)) = (with_key(true).await, with_key(true).await);
-    let (one, other) = (&mut one.nodes[0], &mut other.nodes[0]);
+    let (mut one, log) = with_key(true).await;
+    let (mut other, others_log) = with_key(true).await;
+    let one = &mut one.nodes[0];
+    let other = &mut other.nodes[0];
     refused(point(&mut Cluster::new(1).nodes[0], &log), "is not empty");
     other.kill();
     refused(point(other, &log), "start the member with --wal-dir");
@@ -77,7 +80,8 @@ async fn another_members_log_is_left_alone() {
 #[tokio::test]
 async fn added_later_it_takes_the_move_that_the_refusal_names_but_a_file_still_starts() {
     let (mut cluster, log) = with_key(false).await;
-    let (node, file) = (&mut cluster.nodes[0], log.with_extension("yaml"));
+    let node = &mut cluster.nodes[0];
+    let file = log.with_extension("yaml");
     node.kill();
     refused(point(node, &log), "move the WAL");
     let keys: String = node.arguments().iter().map(|flag| flag[2..].replacen('=', ": ", 1) + "\n").collect();
@@ -91,7 +95,8 @@ async fn added_later_it_takes_the_move_that_the_refusal_names_but_a_file_still_s
 #[tokio::test]
 async fn a_restore_fills_an_empty_one_or_leaves_it_as_it_was() {
     let (mut cluster, old) = with_key(true).await;
-    let (file, damaged) = (backup(&cluster).await, old.with_extension("damaged"));
+    let file = backup(&cluster).await;
+    let damaged = old.with_extension("damaged");
     fs::write(&damaged, "no backup").unwrap();
     let node = &mut cluster.nodes[0];
     node.kill();
@@ -115,7 +120,8 @@ async fn a_restored_member_starts_after_its_directories_were_renamed() {
     // The WAL is inside the data directory, or beside it.
     for wal_of in [|data: &Path| data.join("wal"), |data: &Path| data.with_extension("wal")] {
         let (mut cluster, _) = with_key(false).await;
-        let (file, restored) = (backup(&cluster).await, cluster.directory().join("restored"));
+        let file = backup(&cluster).await;
+        let restored = cluster.directory().join("restored");
         let node = &mut cluster.nodes[0];
         node.kill();
         node.wipe();
@@ -134,7 +140,8 @@ async fn a_restored_member_starts_after_its_directories_were_renamed() {
 #[tokio::test]
 async fn a_copy_starts_only_with_a_wal_of_its_own() {
     let (mut cluster, log) = with_key(true).await;
-    let (node, mut second) = (&mut cluster.nodes[0], Cluster::new(1));
+    let node = &mut cluster.nodes[0];
+    let mut second = Cluster::new(1);
     node.kill();
     let (copy, data, own) = (&mut second.nodes[0], node.data().to_owned(), log.with_extension("copy"));
     shell(&format!("cp -aT {data:?} {:?}", copy.data()));
@@ -158,7 +165,8 @@ async fn a_copy_starts_only_with_a_wal_of_its_own() {
 #[tokio::test]
 async fn moved_directories_are_found_but_an_old_wal_is_not_used() {
     let (mut cluster, log) = with_key(false).await;
-    let (node, [new, old]) = (&mut cluster.nodes[0], ["new", "old"].map(|it| log.with_extension(it)));
+    let node = &mut cluster.nodes[0];
+    let [new, old] = ["new", "old"].map(|it| log.with_extension(it));
     node.kill();
     let data = node.data().to_owned();
     // `rm DIR/*` has left the guard file of an earlier member behind.

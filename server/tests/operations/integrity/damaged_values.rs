@@ -103,8 +103,8 @@ async fn a_single_member_with_a_corrupt_value_is_alive_but_not_healthy_until_the
 #[tokio::test]
 async fn reads_that_fail_are_damage_only_if_they_keep_failing() {
     let mut cluster = Cluster::new(1);
-    let (library, failing) =
-        (support::library("failing_reads", cluster.directory()), cluster.directory().join("failing"));
+    let library = support::library("failing_reads", cluster.directory());
+    let failing = cluster.directory().join("failing");
     let node = &mut cluster.nodes[0];
     node.environment("LD_PRELOAD", &library);
     node.environment("FAILING_READS", &failing);

@@ -49,7 +49,8 @@ async fn diverge_by(node: &mut Node, command: Command) {
 async fn found_at_the_start_it_is_never_served_and_is_replaced_under_load() {
     let mut cluster = filled(3, "--snapshot-count=5").await;
     diverge(&mut cluster.nodes[2], "a").await;
-    let (writer, (stop, mut stopped)) = (rpc(&cluster.nodes[0]), tokio::sync::oneshot::channel());
+    let writer = rpc(&cluster.nodes[0]);
+    let (stop, mut stopped) = tokio::sync::oneshot::channel();
     let load = tokio::spawn(async move {
         while stopped.try_recv().is_err() {
             writer.ok("KV/Put", "key: 'load' value: 'v'").await;
@@ -175,7 +176,8 @@ async fn entries_do_not_wait_for_ever_for_a_state_that_does_not_arrive() {
 #[tokio::test]
 async fn a_repair_keeps_the_keys_that_only_the_outvoted_member_had() {
     let mut cluster = filled(3, "--snapshot-count=5").await;
-    let (node, put) = (&mut cluster.nodes[2], PutRequest { key: "only-here".into(), ..Default::default() });
+    let node = &mut cluster.nodes[2];
+    let put = PutRequest { key: "only-here".into(), ..Default::default() };
     diverge_by(node, Command::Put(from_wire::put(&put, &from_wire::unplaced))).await;
     node.start();
     node.logged(REPAIRED);

@@ -16,7 +16,8 @@ fn shown(node: &Node, limit: &str) -> [f64; 3] {
 #[tokio::test]
 async fn watchers_streams_and_leases() {
     let cluster = filled(1, "--max-watchers=1 --max-watch-streams=2 --max-leases=1").await;
-    let (node, client) = (&cluster.nodes[0], rpc(&cluster.nodes[0]));
+    let node = &cluster.nodes[0];
+    let client = rpc(&cluster.nodes[0]);
     let watch = || client.open("Watch/Watch", "create_request { key: 'a' }");
     let mut first = watch().await.unwrap();
     assert!(!first.text().await.unwrap().contains("canceled"));
@@ -65,7 +66,8 @@ async fn a_connection_too_many_waits() {
 #[tokio::test]
 async fn long_reads_take_turns_and_pages_do_not() {
     let cluster = filled(1, "--max-long-reads=1 --max-txn-ops=5000").await;
-    let (node, client) = (&cluster.nodes[0], rpc(&cluster.nodes[0]));
+    let node = &cluster.nodes[0];
+    let client = rpc(&cluster.nodes[0]);
     let puts: String = (0..5_000).map(|key| format!("success {{ request_put {{ key: 'k{key}' }} }} ")).collect();
     client.ok("KV/Txn", &puts).await;
     let eight = |request| futures_util::future::join_all([request; 8].map(|request| client.ok("KV/Range", request)));
@@ -82,7 +84,8 @@ async fn long_reads_take_turns_and_pages_do_not() {
 #[tokio::test]
 async fn reads_that_wait_for_a_majority_are_counted() {
     let cluster = filled(2, "--max-waiting-reads=64").await;
-    let (node, client) = (&cluster.nodes[0], rpc(&cluster.nodes[0]));
+    let node = &cluster.nodes[0];
+    let client = rpc(&cluster.nodes[0]);
     assert_eq!(shown(node, "waiting_reads")[2], 0.0);
     cluster.nodes[1].pause();
     let reads = |count| futures_util::future::join_all((0..count).map(|_| client.call("KV/Range", "key: 'a'")));

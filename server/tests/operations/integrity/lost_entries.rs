@@ -96,7 +96,8 @@ async fn a_wal_that_lacks_values_of_the_checkpoint_is_refused_even_if_its_end_fi
 #[tokio::test]
 async fn a_copy_that_was_written_over_a_newer_directory_is_intact_once_the_loss_is_accepted() {
     let mut cluster = filled(1, "--snapshot-count=2").await;
-    let (copy, node) = (cluster.directory().join("copy"), &mut cluster.nodes[0]);
+    let copy = cluster.directory().join("copy");
+    let node = &mut cluster.nodes[0];
     rpc(node).ok("Auth/RoleAdd", "name: 'early'").await;
     node.terminate();
     assert!(support::run(Command::new("cp").arg("-a").arg(node.data()).arg(&copy)).status.success());
@@ -144,7 +145,8 @@ async fn a_copy_that_was_written_over_a_newer_directory_is_intact_once_the_loss_
 #[tokio::test]
 async fn a_follower_that_is_rolled_back_is_repaired_and_both_sides_say_so() {
     let mut cluster = filled(3, "--election-timeout=5000").await;
-    let (leader, copy) = (leader(&cluster), cluster.directory().join("copy"));
+    let leader = leader(&cluster);
+    let copy = cluster.directory().join("copy");
     cluster.nodes.swap(0, leader);
     let [leader, follower, other] = &mut cluster.nodes[..] else { unreachable!() };
     follower.terminate();
@@ -169,7 +171,8 @@ async fn a_follower_that_is_rolled_back_is_repaired_and_both_sides_say_so() {
 /// The third member has applied that key, and has just stopped for that reason.
 async fn with_a_write_lost_by_a_rollback() -> Cluster {
     let mut cluster = filled(3, "--election-timeout=500").await;
-    let (leader, copy) = (leader(&cluster), cluster.directory().join("copy"));
+    let leader = leader(&cluster);
+    let copy = cluster.directory().join("copy");
     cluster.nodes.swap(2, leader);
     let [rolled_back, lagging, witness] = &mut cluster.nodes[..] else { unreachable!() };
     rolled_back.terminate();
@@ -234,7 +237,8 @@ async fn a_member_whose_committed_entries_the_leader_lacks_keeps_them_for_a_new_
 async fn etcd_exits_without_harm_on_our_directories() {
     let Some(etcd) = support::reference("etcd") else { return };
     let mut cluster = Cluster::new(1);
-    let (wal, elsewhere) = (cluster.directory().join("wal"), cluster.directory().join("elsewhere"));
+    let wal = cluster.directory().join("wal");
+    let elsewhere = cluster.directory().join("elsewhere");
     let node = &mut cluster.nodes[0];
     node.add(&format!("--wal-dir={}", wal.display()));
     start(node);

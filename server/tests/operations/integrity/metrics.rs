@@ -59,7 +59,8 @@ async fn series_begin_at_zero_and_count_what_clients_do() {
 #[tokio::test]
 async fn puts_compactions_and_defragmentations_are_measured() {
     let cluster = Cluster::serving(1);
-    let (node, puts) = (&cluster.nodes[0], "KV/Put key: 'a' value: 'bc'\nKV/Put key: 'a'");
+    let node = &cluster.nodes[0];
+    let puts = "KV/Put key: 'a' value: 'bc'\nKV/Put key: 'a'";
     rpc(node).script(&format!("{puts}\nKV/Compact revision: 3 physical: true\nMaintenance/Defragment")).await;
     assert_eq!(metric(node, "etcd_debugging_mvcc_total_put_size_in_bytes"), 4.0);
     assert_eq!(metric(node, "etcd_disk_backend_defrag_duration_seconds_count"), 1.0);
@@ -70,7 +71,8 @@ async fn puts_compactions_and_defragmentations_are_measured() {
 
 /// By family: its type, the names of its labels, and its buckets.
 fn shapes(scrape: &str) -> BTreeMap<&str, BTreeSet<String>> {
-    let (mut shapes, mut family) = (BTreeMap::<_, BTreeSet<_>>::new(), "");
+    let mut shapes = BTreeMap::<_, BTreeSet<_>>::new();
+    let mut family = "";
     for line in scrape.lines().filter(|line| !line.starts_with("# HELP")) {
         if let Some((name, kind)) = line.strip_prefix("# TYPE ").and_then(|rest| rest.split_once(' ')) {
             family = name;
@@ -106,7 +108,8 @@ async fn each_family_of_etcd_has_its_shape_here_or_is_about_what_we_do_not_have(
         use_a_little(&cluster.nodes[0]).await;
         scrapes.push(http(&cluster.nodes[0], "/metrics"));
     }
-    let (ours, mut theirs) = (shapes(&scrapes[0]), shapes(&scrapes[1]));
+    let ours = shapes(&scrapes[0]);
+    let mut theirs = shapes(&scrapes[1]);
     assert!(100 < theirs.len());
     theirs.retain(|name, shape| {
         ours.get(name).map_or(!absent.iter().any(|start| name.starts_with(start)), |ours| ours != shape)

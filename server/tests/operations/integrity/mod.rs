@@ -70,7 +70,8 @@ fn files(node: &Node, folder: &str, ending: &str) -> Vec<PathBuf> {
 /// The member's first WAL segment, and the offset of the key's value in it.
 fn find_value(node: &Node, key: &str) -> (std::fs::File, u64) {
     let file = std::fs::File::options().read(true).write(true).open(&files(node, "wal", ".seg")[0]).unwrap();
-    let (mut start, value) = (vec![0; 1 << 20], value(key));
+    let mut start = vec![0; 1 << 20];
+    let value = value(key);
     file.read_exact_at(&mut start, 0).unwrap();
     let at = start.windows(value.len()).position(|bytes| bytes == value.as_bytes()).expect("the value is there");
     (file, at as u64)

@@ -8,7 +8,8 @@ use super::*;
 /// The output and the error output of `evenkeel util`, which must exit with this code.
 pub fn util(arguments: &[&str], code: i32) -> (String, String) {
     let output = support::run(&mut support::evenkeel(["util"].iter().chain(arguments)));
-    let (out, error) = (String::from_utf8(output.stdout).unwrap(), String::from_utf8(output.stderr).unwrap());
+    let out = String::from_utf8(output.stdout).unwrap();
+    let error = String::from_utf8(output.stderr).unwrap();
     assert_eq!(output.status.code(), Some(code), "{arguments:?}: {out}{error}");
     (out, error)
 }
@@ -97,7 +98,8 @@ async fn a_corrupt_last_write_is_reported_after_another_corruption() {
     node.terminate();
     corrupt_segment_header(node);
     let reported = || {
-        let (report, records) = (json(node, &["check"], 1), json(node, &["wal", "dump"], 1));
+        let report = json(node, &["check"], 1);
+        let records = json(node, &["wal", "dump"], 1);
         let dumped = records.as_array().unwrap().iter().filter(|record| record["type"] == "corruption").count();
         (report["problems"].as_array().unwrap().len(), dumped)
     };

@@ -185,7 +185,8 @@ impl Case<'_> {
             0 | 1 => (Mixture::OlderOverNewer, over(older, newer)),
             2 => (Mixture::NewerOverOlder, over(newer, older)),
             _ => {
-                let (paths, rarity) = (over(older, newer).into_keys(), 2 + chance.below(6));
+                let paths = over(older, newer).into_keys();
+                let rarity = 2 + chance.below(6);
                 let (usual, rare) = if chance.one_in(2) { (older, newer) } else { (newer, older) };
                 let pick = |path: String| {
                     let contents = if chance.one_in(rarity) { rare } else { usual }.files.get(&path)?;
@@ -201,14 +202,17 @@ impl Case<'_> {
                 [false, true] => format!("newer {path}"),
                 _ => path.clone(),
             };
-        let (revisions, origins) = ([older.revision, newer.revision], Vec::from_iter(files.iter().map(origin)));
+        let revisions = [older.revision, newer.revision];
+        let origins = Vec::from_iter(files.iter().map(origin));
         let name = format!("{name}, revisions {revisions:?}, damaged {damaged:?}, {origins:#?}");
         Case { name, history, revisions, mixture, files, is_damaged: damaged.is_some() }
     }
 
     /// Returns the revision that a start serves, or `None` if it refuses.
     async fn start(&self, disk: &TestDisk) -> Option<i64> {
-        let (name, config, before) = (&self.name, &self.history.config, files(disk));
+        let name = &self.name;
+        let config = &self.history.config;
+        let before = files(disk);
         if evenkeel::boot::boot(config, &env(config, disk)).await.is_err() {
             assert!(files(disk) == before, "a refusal has changed the files: {name}");
             return None;
@@ -217,7 +221,8 @@ impl Case<'_> {
         let saved = directory.checkpoint.state.store.revision().0;
         let store = directory.replay().await.expect(name).store;
         let values = ValueReader::new(directory.wal.expect(name).values(), &Store::new()).unwrap();
-        let (revision, found) = (store.revision().0, keys_of(&store, &values).await);
+        let revision = store.revision().0;
+        let found = keys_of(&store, &values).await;
         let expected = &self.history.past[&revision];
         assert!(found.keys().eq(expected.keys()), "revision {revision} never had these keys: {name}");
         for (key, value) in &found {
@@ -233,7 +238,8 @@ impl Case<'_> {
 
     /// Returns whether the first start has succeeded.
     async fn check_start(&self) -> bool {
-        let (name, disk) = (&self.name, disk_with(&self.files).await);
+        let name = &self.name;
+        let disk = disk_with(&self.files).await;
         let first = self.start(&disk).await;
         if self.mixture == Mixture::NewerOverOlder && !self.is_damaged {
             assert_eq!(first, Some(self.revisions[1]), "{name}");
@@ -260,7 +266,9 @@ impl Case<'_> {
     }
 
     async fn check_salvage(&self, stop_at_gap: bool) {
-        let (name, past, disk) = (&self.name, &self.history.past, disk_with(&self.files).await);
+        let name = &self.name;
+        let past = &self.history.past;
+        let disk = disk_with(&self.files).await;
         let salvaged = match salvage(&disk.shared(), Options { stop_at_gap, allow_no_auth: true }).await {
             Ok(salvaged) => salvaged,
             Err(error) => {
@@ -269,7 +277,8 @@ impl Case<'_> {
                 return;
             }
         };
-        let (store, report) = (&salvaged.state.store, &salvaged.report);
+        let store = &salvaged.state.store;
+        let report = &salvaged.report;
         let found = keys_of(store, &salvaged.values).await;
         if stop_at_gap || report.is_complete() {
             assert!(past.values().any(|keys| *keys == found), "the salvaged state never existed: {name}");
@@ -301,7 +310,8 @@ fn damage(files: &mut Files, chance: &mut Chance) -> String {
 
 #[test]
 fn a_start_serves_one_moment_or_changes_nothing_and_a_salvage_names_its_losses() {
-    let (mut starts, mut cases) = (0, 0);
+    let mut starts = 0;
+    let mut cases = 0;
     for seed in 0..std::env::var("MOMENTS_SEEDS").map_or(4, |seeds| seeds.parse().unwrap()) {
         let chance = &mut Chance::new(seed);
         let history = History::random(if seed % 2 == 0 { 1 } else { 3 }, chance);

@@ -10,7 +10,8 @@ const EXISTING: &str = "--initial-cluster-state=existing";
 
 /// Three members with the key `a`, and a snapshot file of them.
 async fn backed_up() -> Option<(Cluster, PathBuf)> {
-    let (etcdctl, cluster) = (reference("etcdctl")?, three(&server()).await);
+    let etcdctl = reference("etcdctl")?;
+    let cluster = three(&server()).await;
     let file = cluster.directory().join("backup");
     output(program(&etcdctl, ["--endpoints", &cluster.nodes[0].endpoint, "snapshot", "save"]).arg(&file));
     Some((cluster, file))

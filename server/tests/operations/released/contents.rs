@@ -35,7 +35,8 @@ pub async fn of(cluster: &Cluster, voters: usize) -> String {
 
 /// Members, alarms, leases, and the hash of the history.
 async fn agreed_on(channel: &Channel) -> (Vec<String>, pb::HashKvResponse) {
-    let (mut maintenance, mut leases) = (MaintenanceClient::new(channel.clone()), LeaseClient::new(channel.clone()));
+    let mut maintenance = MaintenanceClient::new(channel.clone());
+    let mut leases = LeaseClient::new(channel.clone());
     let list = ClusterClient::new(channel.clone()).member_list(pb::MemberListRequest { linearizable: true }).await;
     let list = list.unwrap().into_inner();
     let mut lines = vec![format!("cluster {:x}", list.header.unwrap().cluster_id)];
@@ -95,7 +96,9 @@ async fn history_of(channel: &Channel, hash: &pb::HashKvResponse) -> Vec<String>
 }
 
 fn text(mvccpb::KeyValue { key, value, create_revision, mod_revision, version, lease }: &mvccpb::KeyValue) -> String {
-    let (key, bytes, crc) = (key.escape_ascii(), value.len(), crc32c::crc32c(value));
+    let key = key.escape_ascii();
+    let bytes = value.len();
+    let crc = crc32c::crc32c(value);
     format!(
         "{key} bytes={bytes} crc={crc:08x} created={create_revision} modified={mod_revision} version={version} lease={lease}"
     )

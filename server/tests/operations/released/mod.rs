@@ -102,7 +102,8 @@ async fn opens(case: &Case) {
 
 /// The backup is that of the single member. A restore changes only the cluster ID, which is the dump's first line.
 async fn restores_backup(release: &Path) {
-    let (mut cluster, archive) = (SINGLE.cluster(), release.join("backup.tar.gz"));
+    let mut cluster = SINGLE.cluster();
+    let archive = release.join("backup.tar.gz");
     tar(&["-xzf"], &archive, cluster.directory());
     let node = &cluster.nodes[0];
     let members = format!("--initial-cluster=n1={}", node.peer);

@@ -95,7 +95,8 @@ fn save_backup(node: &Node, archive: &Path) {
 async fn write(client: &mut Client, round: i64) {
     let key = |name: &str| format!("{round}/{name}");
     let leased = |id| Some(PutOptions::new().with_lease(id));
-    let (lives, revoked) = (10 * round, 10 * round + 1);
+    let lives = 10 * round;
+    let revoked = 10 * round + 1;
     for id in [lives, revoked] {
         client.lease_grant(LEASE_SECONDS + id, Some(LeaseGrantOptions::new().with_id(id))).await.unwrap();
         client.put(key(&format!("leased/{id}")), "held", leased(id)).await.unwrap();

@@ -24,7 +24,9 @@ fn resolves(page: &Path, link: &str) -> bool {
 
 #[test]
 fn every_relative_link_resolves() {
-    let (root, mut pages, mut links) = (root(), Vec::new(), Vec::new());
+    let root = root();
+    let mut pages = Vec::new();
+    let mut links = Vec::new();
     collect(&root, &root, ".md", &mut pages);
     for page in &pages {
         let targets = prose(&page.text).flat_map(|line| line.split("](").skip(1)).filter_map(|it| it.split(')').next());

@@ -85,7 +85,8 @@ impl Source {
     /// Returns the submodules that have their own files: the name, the `#[path]` if any, and whether it is test-only.
     fn modules(&self) -> Vec<(&str, Option<&str>, bool)> {
         let mut modules = Vec::new();
-        let (mut only_tests, mut path) = (false, None);
+        let mut only_tests = false;
+        let mut path = None;
         for (_, line) in self.code().filter(|(_, line)| !line.trim().is_empty()) {
             if line.trim_start().starts_with("#[") {
                 only_tests |= line.contains("cfg(test)") || line.contains("cfg(all(test,");
@@ -154,7 +155,8 @@ fn collect(root: &Path, folder: &Path, extension: &str, sources: &mut Vec<Source
 }
 
 fn sources() -> Vec<Source> {
-    let (root, mut sources) = (root(), Vec::new());
+    let root = root();
+    let mut sources = Vec::new();
     collect(&root, &root, ".rs", &mut sources);
     assert!(100 < sources.len(), "found only {} Rust files; check the workspace root", sources.len());
     let only_tests: BTreeSet<String> = sources

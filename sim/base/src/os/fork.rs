@@ -167,7 +167,9 @@ impl Child {
             pid => {
                 drop(write_end);
                 let pipe = File::from(read_end);
-                let (born, age, starved) = (Instant::now(), Duration::ZERO, Duration::ZERO);
+                let born = Instant::now();
+                let age = Duration::ZERO;
+                let starved = Duration::ZERO;
                 Ok(Child {
                     pid,
                     pipe,

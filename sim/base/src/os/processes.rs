@@ -102,7 +102,8 @@ fn query_inode(_: u16, _: u16) -> Option<u32> {
 
 /// Finds the same inode in the table of all sockets. This is slow, but some kernels and sandboxes lack sock_diag.
 fn scan_for_inode(local: u16, remote: u16) -> Option<u32> {
-    let (local, remote) = (format!(":{local:04X}"), format!(":{remote:04X}"));
+    let local = format!(":{local:04X}");
+    let remote = format!(":{remote:04X}");
     // Java, for example, connects to IPv4 addresses with IPv6 sockets.
     ["/proc/net/tcp", "/proc/net/tcp6"].into_iter().find_map(|table| {
         let text = fs::read_to_string(table).ok()?;
@@ -138,7 +139,8 @@ mod tests {
     fn a_socket_is_found_by_its_ports() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let socket = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
-        let (local, remote) = (socket.local_addr().unwrap().port(), listener.local_addr().unwrap().port());
+        let local = socket.local_addr().unwrap().port();
+        let remote = listener.local_addr().unwrap().port();
         assert_eq!(query_inode(local, remote), Some(scan_for_inode(local, remote).unwrap()));
         let roots = [None, Some(std::process::id())];
         assert_eq!(socket_owner(local, remote, &roots), Some(1));

@@ -72,8 +72,8 @@ pub struct Rule {
 impl Rule {
     /// Returns the rule as an option of `evenkeel-live`.
     pub fn option(&self) -> String {
-        let (flag, colon) =
-            (if self.is_denied { "deny" } else { "allow" }, if self.prefix.is_empty() { "" } else { ":" });
+        let flag = if self.is_denied { "deny" } else { "allow" };
+        let colon = if self.prefix.is_empty() { "" } else { ":" };
         format!("--{flag}={}{colon}{}", self.warning, self.prefix)
     }
 }

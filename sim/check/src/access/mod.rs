@@ -203,7 +203,9 @@ impl Access {
             AuthEvent::Calls(op, member, request, login) => {
                 let applied = self.applied_by.get(&member).copied().unwrap_or_default();
                 let local_era = self.eras.partition_point(|era| era.index <= applied) - 1;
-                let (sent, revision, lags) = (at.nanos, truth.head(), applied < self.applied);
+                let sent = at.nanos;
+                let revision = truth.head();
+                let lags = applied < self.applied;
                 self.calls.insert(op, Call { member, request, login, sent, era, local_era, lags, revision });
                 None
             }
@@ -235,7 +237,8 @@ impl Access {
             }
             AuthEvent::WatchDelivered(op, revision) => self.outlived_user(op, revision),
             AuthEvent::Saw(user, key, revision) => {
-                let (user, key) = (user.unwrap_or_else(|| "nobody".to_owned()), KeyRange::one(key));
+                let user = user.unwrap_or_else(|| "nobody".to_owned());
+                let key = KeyRange::one(key);
                 let eras = &self.eras[self.eras.partition_point(|era| era.revision < revision).saturating_sub(1)..];
                 let may =
                     eras.iter().any(|era| !era.rights.enabled || era.rights.may(&user, PermissionType::Read, &key));

@@ -26,7 +26,8 @@ impl Keys {
 
     /// Describes the violation if the lease did not have exactly these keys at any possible revision.
     fn wrong(&self, model: &Model) -> Option<(LeaseId, String)> {
-        let (low, high) = (self.low, self.upto(model));
+        let low = self.low;
+        let high = self.upto(model);
         if low < model.oldest() {
             return None; // The model has discarded these revisions, so the list cannot be checked.
         }

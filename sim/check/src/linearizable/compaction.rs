@@ -69,7 +69,8 @@ impl Linearizable {
     }
 
     pub(super) fn reads_above_compaction(&self, done: &Done) -> Verdict {
-        let (id, floor) = (done.op.id, done.op.compacted);
+        let id = done.op.id;
+        let floor = done.op.compacted;
         let oldest = match (&done.op.request, &done.body) {
             (Request::Range(range), _) => Some(range.revision),
             (Request::Txn(txn), Body::Txn(reply)) => txn.oldest_read(reply),
@@ -82,7 +83,8 @@ impl Linearizable {
     }
 
     pub(super) fn compact_answered(&mut self, done: &Done, wanted: Revision) -> Verdict {
-        let (id, at) = (done.op.id, done.returned);
+        let id = done.op.id;
+        let at = done.returned;
         if wanted <= done.op.compacted {
             let floor = done.op.compacted;
             let message = format!(
@@ -109,7 +111,8 @@ impl Linearizable {
             self.compactions.refused(revision);
             wanted.push(revision);
         }
-        let (low, high) = (wanted.iter().min().copied(), wanted.iter().max().copied());
+        let low = wanted.iter().min().copied();
+        let high = wanted.iter().max().copied();
         let possible = self.compactions.possible();
         let compact = matches!(op.request, Request::Compact { .. });
         match (refusal, low, high) {

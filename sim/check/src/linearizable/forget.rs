@@ -49,7 +49,8 @@ mod tests {
     impl Client {
         fn ask(&mut self, request: Request, revision: i64, body: Body) -> Verdict {
             self.operations += 1;
-            let (at, id) = (self.operations, OpId(self.operations));
+            let at = self.operations;
+            let id = OpId(self.operations);
             let header =
                 Header { member: MemberId(1), revision: Revision(revision), term: Term(1), ..Header::default() };
             self.truth.call(Moment::new(at * 1_000, 2 * at), id, request)?;
@@ -65,7 +66,8 @@ mod tests {
         fn writing(last: i64, compact_every: i64) -> Client {
             let mut client = Client { truth: Linearizable::new(0), operations: 0 };
             for revision in 2..=last {
-                let (key, value) = (Client::key(revision).into(), format!("v{revision}").into());
+                let key = Client::key(revision).into();
+                let value = format!("v{revision}").into();
                 let put = Put { key, value, ..Put::default() };
                 client.ask(Request::Put(put), revision, Body::Put(PutReply { prev_kv: None })).unwrap();
                 if revision % compact_every == 0 {
@@ -78,7 +80,8 @@ mod tests {
 
         /// A read of the key that `written` wrote, in a cluster at `head`.
         fn reads(&mut self, head: i64, written: i64, value: &str) -> Verdict {
-            let (version, created) = ((written - 2) / 16 + 1, 2 + (written - 2) % 16);
+            let version = (written - 2) / 16 + 1;
+            let created = 2 + (written - 2) % 16;
             let kv = KeyValue {
                 key: Client::key(written).into(),
                 value: value.to_owned().into(),

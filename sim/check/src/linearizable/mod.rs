@@ -334,7 +334,9 @@ impl Linearizable {
     }
 
     fn answered(&mut self, done: Done) -> Verdict {
-        let (at, id, revision) = (done.returned, done.op.id, done.revision);
+        let at = done.returned;
+        let id = done.op.id;
+        let revision = done.revision;
         if self.applied != Revision::default() && self.applied < revision {
             let message = format!("{id} returned {revision}, but no member has applied that revision");
             return Err(fail(at, message).with([Related::Op(id)]));

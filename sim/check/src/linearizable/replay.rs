@@ -207,7 +207,9 @@ impl Linearizable {
 
     /// Checks a response which says that its operation created a revision.
     pub(super) fn made(&mut self, done: Done) -> Verdict {
-        let (at, id, revision) = (done.returned, done.op.id, done.revision);
+        let at = done.returned;
+        let id = done.op.id;
+        let revision = done.revision;
         if let Some(other) = self.spent.remove(&id)
             && other != revision
         {
@@ -281,7 +283,8 @@ impl Linearizable {
     /// Checks a revoke request, whose response does not say whether keys were deleted. Either the request created its
     /// revision, or the lease had no keys.
     fn verify_revoke(&mut self, done: &Done, lease: LeaseId) -> Verdict {
-        let (revision, id) = (done.revision, done.op.id);
+        let revision = done.revision;
+        let id = done.op.id;
         if self.made_by_revoke(done, lease)
             && let Some(place) = self.place(revision)
         {
@@ -312,7 +315,8 @@ impl Linearizable {
 
     pub(super) fn check_revoked(&self, done: &Done, lease: LeaseId) -> Verdict {
         let Some(key) = self.model.attached(lease, done.revision).next() else { return Ok(()) };
-        let (id, revision) = (done.op.id, done.revision);
+        let id = done.op.id;
+        let revision = done.revision;
         let message = format!(
             "{id} revoked {lease} and returned {revision}, but {key:?} is still attached to the lease at that revision"
         );

@@ -31,7 +31,8 @@ pub(super) fn check(
 ) -> (Vec<Finding>, BTreeMap<String, bool>) {
     let checker = Checker { history, knowledge, warnings };
     let mut failures = Vec::from_iter(checker.writes(effects).into_iter().chain(checker.views()));
-    let (mut sometimes, mut present) = (BTreeMap::new(), BTreeSet::new());
+    let mut sometimes = BTreeMap::new();
+    let mut present = BTreeSet::new();
     // An assertion that has nothing to check in any run is a mistake, such as a misspelled prefix.
     let mut reached = |name: String, holds: bool| *sometimes.entry(name).or_default() |= holds;
     let written = effects.keys().flat_map(|revision| history.store.model().writes(*revision));
@@ -124,7 +125,8 @@ impl Checker<'_> {
                 else {
                     continue;
                 };
-                let (name, written) = (history.name(call.process), key(&write.key));
+                let name = history.name(call.process);
+                let written = key(&write.key);
                 let (check, message) = match &statement.assertion {
                     Assertion::Once { id, .. } => {
                         let (first, earlier) = *operations.entry(id).or_insert((revision, call));
@@ -171,7 +173,8 @@ impl Checker<'_> {
                     }
                     _ => continue,
                 };
-                let (at, keys) = (history.store.time_of(revision), KeyRange::one(write.key.clone()));
+                let at = history.store.time_of(revision);
+                let keys = KeyRange::one(write.key.clone());
                 return Some(Finding { check, process: call.process, at, keys, message });
             }
         }
@@ -179,7 +182,8 @@ impl Checker<'_> {
     }
 
     fn views(&self) -> Option<Finding> {
-        let (history, model) = (self.history, self.history.store.model());
+        let history = self.history;
+        let model = self.history.store.model();
         let mut latest = BTreeMap::new();
         for Statement { process, at, assertion } in &history.statements {
             let Assertion::View { prefix, entries } = assertion else { continue };
@@ -228,7 +232,8 @@ impl Checker<'_> {
         closest: Revision,
         problem: String,
     ) -> Finding {
-        let (model, (prefix, entries)) = (self.history.store.model(), view);
+        let model = self.history.store.model();
+        let (prefix, entries) = view;
         let reads = self.knowledge.0[process].iter().filter(|read| read.call.ended.is_some_and(|it| it.nanos <= at));
         let kept = entries.keys().find_map(|kept| {
             let list = reads.clone().rfind(|read| read.shows(kept))?;
@@ -260,7 +265,8 @@ impl Checker<'_> {
     }
 
     fn present(&self, process: usize, stated: Moment, expected: &Bytes) -> Option<Finding> {
-        let (history, store) = (self.history, &self.history.store);
+        let history = self.history;
+        let store = &self.history.store;
         let due = history.due(process).filter(|_| stated.nanos + LAG_NANOS <= history.end)?;
         // No response tells a program that a restore has lost its put, unless the key's lease is lost too.
         let lost = store.restore.as_ref().filter(|it| store.model().get(expected, it.head).is_none());

@@ -31,7 +31,8 @@ pub fn has_written(call: &Call) -> bool {
 
 pub(super) fn applied(history: &History) -> Effects {
     let model = history.store.model();
-    let (mut effects, mut unknown) = (Effects::new(), BTreeSet::new());
+    let mut effects = Effects::new();
+    let mut unknown = BTreeSet::new();
     for (index, call) in history.calls.iter().enumerate() {
         match (&call.response, call.request()) {
             (Some(Response { revision, body: Some(body), .. }), _) if wrote(body) => {
@@ -61,7 +62,8 @@ pub(super) fn applied(history: &History) -> Effects {
         let candidates: Vec<usize> = unknown.iter().filter(fits).copied().collect();
         let (Some(first), Some(last)) = (candidates.first(), candidates.last()) else { continue };
         // Retries are interchangeable, unless the program began another operation or took a role between them.
-        let (process, between) = (history.calls[*first].process, history.calls[*first].sent..history.calls[*last].sent);
+        let process = history.calls[*first].process;
+        let between = history.calls[*first].sent..history.calls[*last].sent;
         let separates = |it: &Statement| {
             it.process == process
                 && between.contains(&it.at)

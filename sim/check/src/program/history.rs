@@ -272,7 +272,10 @@ impl Store {
                 return false;
             } else if self.model.head() < revision {
                 let write = |Event { deleted, kv, .. }: &Event| {
-                    let (value, created, version, lease) = (kv.value.clone(), kv.created, kv.version, kv.lease);
+                    let value = kv.value.clone();
+                    let created = kv.created;
+                    let version = kv.version;
+                    let lease = kv.lease;
                     Write { key: kv.key.clone(), live: (!deleted).then_some(Live { value, created, version, lease }) }
                 };
                 self.model.commit(events.iter().map(write).collect());
@@ -285,7 +288,8 @@ impl Store {
     /// Records that the content at `backup` was restored as the revision `head`, which must be higher than all known ones.
     pub fn restore(&mut self, outage: std::ops::Range<u64>, backup: Revision, head: Revision) {
         assert!(backup <= self.model.head() && self.model.head() < head, "the revisions of a restore are out of order");
-        let (before, has_lost_writes) = (self.clone(), backup < self.model.head());
+        let before = self.clone();
+        let has_lost_writes = backup < self.model.head();
         while backup < self.model.head() {
             self.model.undo();
             self.seen.pop();

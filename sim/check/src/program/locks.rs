@@ -79,7 +79,8 @@ fn releases(call: &Call, key: &Bytes, lease: LeaseId) -> bool {
 
 /// Returns the locks in the order of their calls.
 pub(super) fn all<'a>(history: &'a History, effects: &Effects) -> Vec<Lock<'a>> {
-    let (store, model) = (&history.store, history.store.model());
+    let store = &history.store;
+    let model = history.store.model();
     let created = BTreeMap::from_iter(effects.iter().map(|(revision, index)| (*index, *revision)));
     let lock = |(index, call): (usize, &'a Call)| {
         let (key, live) = match created.get(&index) {
@@ -126,7 +127,8 @@ pub(super) fn stuck(history: &History, locks: &[Lock<'_>]) -> Option<Finding> {
     };
     waits.retain(|(wait, _)| !writes_after(wait));
     holders.iter().filter(|it| history.due(it.process).is_some()).find_map(|holder| {
-        let (waiting, name) = (waiters(holder), history.name(holder.process));
+        let waiting = waiters(holder);
+        let name = history.name(holder.process);
         let mut own = history.calls.iter().filter(|it| it.process == holder.process && holder.call.sent <= it.sent);
         let last = own.rfind(|it| it.keys().iter().any(|keys| keys.contains(holder.key)) || is_acquire(it, holder))?;
         let why = if last.error.is_some() && last.sent.nanos < settled && !waiting.is_empty() && is_final(last, holder)

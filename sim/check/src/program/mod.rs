@@ -156,7 +156,8 @@ pub fn check(history: &History) -> Report {
 pub fn findings(history: &History, stalled: Vec<Finding>) -> Findings {
     let Some(restore) = &history.store.restore else { return without_restore(history, stalled) };
     let (before, after) = restore::split(history, restore);
-    let (mut all, mut later) = (findings(&before, Vec::new()), without_restore(&after, stalled));
+    let mut all = findings(&before, Vec::new());
+    let mut later = without_restore(&after, stalled);
     // These may only show that the program has relied on an acknowledged write, such as the release of a lock.
     let is_excused =
         |it: &mut Finding| restore.has_lost_writes && [ALWAYS, EXIT, LOCK_STUCK, STALLED].contains(&it.check);
@@ -172,7 +173,8 @@ pub fn findings(history: &History, stalled: Vec<Finding>) -> Findings {
 }
 
 fn without_restore(history: &History, stalled: Vec<Finding>) -> Findings {
-    let (effects, knowledge) = (effects::applied(history), reads::Knowledge::of(history));
+    let effects = effects::applied(history);
+    let knowledge = reads::Knowledge::of(history);
     let locks = locks::all(history, &effects);
     let mut found = Findings { warnings: watches::warnings(history, &knowledge, &effects), ..Findings::default() };
     found.warnings.extend(reads::warnings(history, &knowledge));

@@ -103,7 +103,9 @@ fn mixed_pages(history: &History, page: &Read<'_>, later: &[Read<'_>]) -> Option
         next.revision.0,
         change(revision, write),
     );
-    let (process, at, keys) = (page.call.process, next.call.sent.nanos, page.range.keys.clone());
+    let process = page.call.process;
+    let at = next.call.sent.nanos;
+    let keys = page.range.keys.clone();
     Some(Finding { check: MIXED_PAGES, process, at, keys, message })
 }
 
@@ -119,6 +121,8 @@ fn stale(history: &History, read: &Read<'_>, newest: &Newest) -> Option<Finding>
         read.revision.0,
         change(revision, write),
     );
-    let (process, at, keys) = (read.call.process, read.call.sent.nanos, read.range.keys.clone());
+    let process = read.call.process;
+    let at = read.call.sent.nanos;
+    let keys = read.range.keys.clone();
     Some(Finding { check: STALE_READ, process, at, keys, message })
 }

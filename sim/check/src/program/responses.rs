@@ -46,9 +46,13 @@ fn is_about_keys(call: &Call) -> bool {
 }
 
 fn of_call(history: &History, call: &Call, newest: &Newest) -> Option<String> {
-    let (request, response) = (call.request().filter(|_| is_about_keys(call))?, call.response.as_ref()?);
-    let (model, revision, body) = (history.store.model(), response.revision, response.body.as_ref()?);
-    let (before, seen) = (if wrote(body) { revision.prev() } else { revision }, newest.before(call.sent));
+    let request = call.request().filter(|_| is_about_keys(call))?;
+    let response = call.response.as_ref()?;
+    let model = history.store.model();
+    let revision = response.revision;
+    let body = response.body.as_ref()?;
+    let before = if wrote(body) { revision.prev() } else { revision };
+    let seen = newest.before(call.sent);
     if before < if request.is_serializable() { Revision::FIRST } else { seen } {
         return Some(format!("{call} has revision {}, although an earlier response had {}", revision.0, seen.0));
     }
@@ -62,7 +66,8 @@ fn of_call(history: &History, call: &Call, newest: &Newest) -> Option<String> {
 }
 
 fn of_watch(history: &History, watch: &Watch) -> Option<String> {
-    let (after, head) = (watch.first()?.prev(), history.store.model().head());
+    let after = watch.first()?.prev();
+    let head = history.store.model().head();
     let expected = history.store.changes(after, watch.position()?).filter(|(_, write)| watch.wants(write));
     let mut delivered = watch.events.iter().filter(|(revision, _)| *revision <= head);
     for (revision, write) in expected {

@@ -52,12 +52,14 @@ impl Context<'_> {
     }
 
     fn finding(&self, check: &'static str, at: u64, rest: String) -> Finding {
-        let (process, keys) = (self.watch.process, self.watch.request.keys.clone());
+        let process = self.watch.process;
+        let keys = self.watch.request.keys.clone();
         Finding { check, process, at, keys, message: format!("{}'s {} {rest}", self.history.name(process), self.watch) }
     }
 
     fn gap(&self, effects: &Effects) -> Option<Finding> {
-        let (watch, keys) = (self.watch, &self.watch.request.keys);
+        let watch = self.watch;
+        let keys = &self.watch.request.keys;
         let first = watch.created.and(watch.first())?;
         // The pages of a list have different first keys, but the same end.
         let is_as_wide = |other: &KeyRange| other.end == keys.end || keys.end.is_empty();
@@ -86,7 +88,8 @@ impl Context<'_> {
 
     /// Checks that the last watch on a range has kept up until the end of the run.
     fn left_behind(&self) -> Option<Finding> {
-        let (watch, store) = (self.watch, &self.history.store);
+        let watch = self.watch;
+        let store = &self.history.store;
         let position = watch.position().unwrap_or(store.revision_at(watch.sent.nanos));
         let (revision, write) = (store.changes(position, self.history.due(watch.process)?))
             .find(|(revision, write)| watch.wants(write) && !self.has_learned(*revision, write))?;

@@ -64,7 +64,8 @@ impl fmt::Display for Operation {
 
 impl fmt::Display for Call {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (sent, delay) = (seconds(self.sent.nanos), delayed(self.delay));
+        let sent = seconds(self.sent.nanos);
+        let delay = delayed(self.delay);
         let error = self.error.as_ref().map(|error| format!("; {error}")).unwrap_or_default();
         write!(f, "`{}` ({}, sent to {} at {sent}{delay}{error})", self.operation, self.op, self.member)
     }
@@ -72,7 +73,9 @@ impl fmt::Display for Call {
 
 impl fmt::Display for Watch {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (keys, sent, delay) = (range(&self.request.keys), seconds(self.sent.nanos), delayed(self.delay));
+        let keys = range(&self.request.keys);
+        let sent = seconds(self.sent.nanos);
+        let delay = delayed(self.delay);
         write!(f, "watch on {keys} (sent to {} at {sent}{delay})", self.member)
     }
 }

@@ -55,7 +55,8 @@ pub(super) fn check(
                 }
                 _ => continue,
             };
-            let (at, keys) = (history.store.time_of(revision), KeyRange::one((*written).clone()));
+            let at = history.store.time_of(revision);
+            let keys = KeyRange::one((*written).clone());
             list.push(Finding { check, process: *process, at, keys, message });
         }
     }
@@ -81,7 +82,8 @@ fn repeated(history: &History, written: &Bytes, writes: &[(Revision, &Call)], fo
             first.0,
             second.0,
         );
-        let (at, keys) = (history.store.time_of(*second), KeyRange::one(written.clone()));
+        let at = history.store.time_of(*second);
+        let keys = KeyRange::one(written.clone());
         list.push(Finding { check: REPEATED_WRITE, process: one.process, at, keys, message });
     }
 }
@@ -195,7 +197,8 @@ impl LockedWrite<'_> {
     fn after_successor(&self, keys: &KeyRange) -> Option<String> {
         let (lock, deleted) = self.unprotected()?;
         let (revision, rival) = self.rival_write(lock, keys, deleted)?;
-        let (write, name) = (self.describe(lock, deleted), self.history.name(rival.process));
+        let write = self.describe(lock, deleted);
+        let name = self.history.name(rival.process);
         Some(format!("{write}. {name} had taken over, and its {rival} was applied at revision {}. {FENCE}", revision.0))
     }
 

@@ -145,7 +145,8 @@ impl Checkers {
     /// Records a restored lease, which starts again with its full TTL.
     fn restored(&mut self, at: Moment, lease: LeaseId, ttl: i64) {
         let header = Header { revision: self.linearizable.model().head(), ..Header::default() };
-        let (call, outcome) = (LeaseCall::Grant(lease, ttl), Outcome::Ok(header, Body::LeaseGrant { lease, ttl }));
+        let call = LeaseCall::Grant(lease, ttl);
+        let outcome = Outcome::Ok(header, Body::LeaseGrant { lease, ttl });
         self.leases.call(&call);
         self.ask(crate::lease::NAME, |all| all.leases.returned(at, at, &call, &outcome, &all.linearizable));
     }

@@ -95,7 +95,8 @@ impl Watch {
         if right {
             return Ok(());
         }
-        let (got, expected) = (OrNone(event.prev_kv.as_ref()), OrNone(prev.filter(|_| self.request.prev_kv)));
+        let got = OrNone(event.prev_kv.as_ref());
+        let expected = OrNone(prev.filter(|_| self.request.prev_kv));
         let message = format!("received {:?} at {revision} with prev_kv {got:?} instead of {expected:?}", write.key);
         Err(fail(at, watch, message).with([Related::Revision(revision)]))
     }

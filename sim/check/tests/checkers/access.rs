@@ -54,7 +54,8 @@ fn an_answer_is_judged_by_the_permissions_of_its_revision() {
         ("c", Some(password("two")), &answered(2), false),
         ("c", Some(password("two")), &unknown, true),
     ] {
-        let (mut oracle, read) = (oracle(), Request::Range(Range::of(KeyRange::span("a", end))));
+        let mut oracle = oracle();
+        let read = Request::Range(Range::of(KeyRange::span("a", end)));
         assert!(holds(&mut oracle, 20, AuthEvent::Calls(OpId(1), MemberId(1), read, Some(login("one", 10)))));
         assert!(meanwhile.clone().is_none_or(|change| holds(
             &mut oracle,
@@ -87,7 +88,8 @@ fn an_old_password_opens_nothing_and_a_watch_ends_with_its_role() {
 fn user_not_found_proves_authorization_only_if_the_caller_exists() {
     let deleted = Login { user: "deleted".into(), ..login("one", 10) };
     for (caller, is_right) in [(None, false), (Some(login("one", 10)), false), (Some(deleted), true)] {
-        let (oracle, read) = (&mut oracle(), Request::Range(Range::of(KeyRange::all())));
+        let oracle = &mut oracle();
+        let read = Request::Range(Range::of(KeyRange::all()));
         assert!(holds(oracle, 20, AuthEvent::Calls(OpId(1), MemberId(1), read, caller.clone())));
         assert_eq!(holds(oracle, 21, AuthEvent::UserNotFound(OpId(1), "UserGet")), is_right, "{caller:?}");
     }
@@ -95,7 +97,8 @@ fn user_not_found_proves_authorization_only_if_the_caller_exists() {
 
 #[test]
 fn a_new_user_does_not_inherit_the_watch_of_a_deleted_one() {
-    let (oracle, read) = (&mut oracle(), Request::Range(Range::of(KeyRange::one("a"))));
+    let oracle = &mut oracle();
+    let read = Request::Range(Range::of(KeyRange::one("a")));
     assert!(holds(oracle, 11, AuthEvent::Calls(OpId(1), MemberId(1), read.clone(), Some(login("one", 9)))));
     for (time, change) in (12..).zip([Change::DeleteUser { user: "app".into() }, password("two"), role(true)]) {
         assert!(holds(oracle, time, AuthEvent::Changed(Index(time), Revision(5), change)));
@@ -116,7 +119,8 @@ fn a_response_without_a_revision_is_judged_by_the_keys_of_its_lease() {
         ("b", Request::LeaseTimeToLive { lease, keys: true }, &denied, false),
         ("z", Request::LeaseTimeToLive { lease, keys: true }, &denied, true),
     ] {
-        let (mut oracle, mut model) = (oracle(), Model::default());
+        let mut oracle = oracle();
+        let mut model = Model::default();
         let live = model::Live { value: "v".into(), created: Revision(2), version: 1, lease };
         model.commit(vec![model::Write { key: key.into(), live: Some(live) }]);
         let calls = AuthEvent::Calls(OpId(1), MemberId(1), request.clone(), Some(login("one", 10)));
@@ -127,7 +131,8 @@ fn a_response_without_a_revision_is_judged_by_the_keys_of_its_lease() {
 
 #[test]
 fn a_serializable_read_with_a_valid_token_is_not_rejected() {
-    let (mut oracle, read) = (oracle(), Range { serializable: true, ..Range::of(KeyRange::one("a")) });
+    let mut oracle = oracle();
+    let read = Range { serializable: true, ..Range::of(KeyRange::one("a")) };
     oracle.reached(MemberId(1), Index(4));
     assert!(holds(
         &mut oracle,
@@ -141,7 +146,8 @@ fn a_serializable_read_with_a_valid_token_is_not_rejected() {
 #[test]
 fn a_token_with_a_fixed_lifetime_must_be_rejected_once_it_has_expired_by_every_clock() {
     let may_succeed = |sent, clock_error, change: Option<Change>| {
-        let (mut oracle, read) = (oracle(), Request::Range(Range::of(KeyRange::one("a"))));
+        let mut oracle = oracle();
+        let read = Request::Range(Range::of(KeyRange::one("a")));
         oracle.expire_tokens_after(100);
         oracle.add_clock_error(clock_error);
         assert!(holds(&mut oracle, sent, AuthEvent::Calls(OpId(1), MemberId(1), read, Some(login("one", 10)))));

@@ -37,7 +37,8 @@ impl Story {
 
     fn call(&mut self, from: f64, upto: f64, member: u64, (request, body): (Request, Body), served: bool) {
         self.op += 1;
-        let (op, member) = (OpId(self.op), MemberId(member));
+        let op = OpId(self.op);
+        let member = MemberId(member);
         self.see(from, Observation::Call { op, client: ClientId(1), member, request });
         let header = Header { member, ..Header::default() };
         let ok = Outcome::Ok(header, body);
@@ -213,7 +214,8 @@ fn a_put_whose_lease_is_gone_got_through() {
                     continue;
                 }
                 story.op += 1;
-                let (op, request) = (OpId(story.op), Request::Put(Put::default()));
+                let op = OpId(story.op);
+                let request = Request::Put(Put::default());
                 story.see(at, Observation::Call { op, client: ClientId(1), member: MemberId(3), request });
                 story.see(at + 0.05, Observation::Return { op, outcome: Outcome::DefinitelyNot(refusal) });
             }

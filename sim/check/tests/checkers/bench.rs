@@ -16,7 +16,8 @@ fn bench_prints_the_cost_per_operation() {
     for (name, white_box) in [("white box", true), ("black box", false)] {
         let shape = Shape { operations: 3_000, clients: 8, keys: 64, unknown_percent: 3, white_box, ..RICH };
         let history = generate(1, shape);
-        let (mut online, mut total) = (f64::MAX, f64::MAX);
+        let mut online = f64::MAX;
+        let mut total = f64::MAX;
         for _ in 0..ROUNDS {
             let feed = history.events.clone();
             let start = Instant::now();

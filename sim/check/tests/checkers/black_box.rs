@@ -21,7 +21,8 @@ fn done() -> Body {
 }
 
 fn row(key: &'static str, value: &'static str, created: i64, modified: i64, version: i64) -> KeyValue {
-    let (created, modified) = (Revision(created), Revision(modified));
+    let created = Revision(created);
+    let modified = Revision(modified);
     KeyValue { key: key.into(), value: value.into(), created, modified, version, lease: LeaseId::NONE }
 }
 
@@ -204,7 +205,9 @@ fn an_event_seen_binds_later_reads() {
     let mut story = Story::new();
     story.call(1, put("a", "1"));
     let request = WatchRequest { keys: KeyRange::all(), start: Revision(1), ..WatchRequest::default() };
-    let (watch, stream, member) = (WatchKey(1), StreamId(1), MemberId(2));
+    let watch = WatchKey(1);
+    let stream = StreamId(1);
+    let member = MemberId(2);
     story.see(Observation::WatchOpen { watch, stream, member, request, resumes: None });
     let header = Header { member, revision: Revision(2), term: Term(1), ..Header::default() };
     story.see(Observation::WatchCreated { watch, watch_id: 0, header });
@@ -253,7 +256,8 @@ fn compaction_binds_reads_inside_transactions() {
         story
     };
     let rows = |kv: KeyValue| TxnOpReply::Range(RangeReply { kvs: vec![kv], count: 1, more: false });
-    let (first, second) = (rows(row("a", "1", 2, 2, 1)), rows(row("a", "2", 2, 3, 2)));
+    let first = rows(row("a", "1", 2, 2, 1));
+    let second = rows(row("a", "2", 2, 3, 2));
     let of = |success: Vec<TxnOp>, failure: Vec<TxnOp>| Txn { success, failure, ..Txn::default() };
     says(old(of(vec![read(2)], vec![]), vec![]), "");
     says(old(of(vec![read(3)], vec![]), vec![second.clone()]), "");
@@ -311,7 +315,9 @@ fn rows_that_tie_under_the_sort_target_come_in_any_order() {
         story.both(5, Request::Range(range), 5, Body::Range(RangeReply { kvs: rows_in, more: true, count: 3 }));
         story
     };
-    let (a, b, c) = (row("a", "1", 2, 2, 1), row("b", "3", 3, 4, 2), row("c", "4", 5, 5, 1));
+    let a = row("a", "1", 2, 2, 1);
+    let b = row("b", "3", 3, 4, 2);
+    let c = row("c", "4", 5, 5, 1);
     says(sorted(vec![a.clone(), c.clone()]), "");
     says(sorted(vec![c, a.clone()]), "");
     says(sorted(vec![a, b]), "row 1 is");

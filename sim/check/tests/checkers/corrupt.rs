@@ -203,7 +203,8 @@ fn a_stale_read_is_caught() {
             let shape = Shape { white_box, ..RICH };
             let mut history = generate(seed, shape);
             // The highest revision that had been answered when the operation was called.
-            let (mut floors, mut head) = (std::collections::BTreeMap::new(), Revision::FIRST);
+            let mut floors = std::collections::BTreeMap::new();
+            let mut head = Revision::FIRST;
             let model = history.model.clone();
             for (_, observation) in &mut history.events {
                 match observation {

@@ -127,7 +127,9 @@ fn a_term_never_goes_back_in_one_life() {
 fn a_stream_of_watches_is_signed_in_order() {
     let streamed = |terms: &[u64]| {
         let mut story = Story::new();
-        let (watch, stream, member) = (WatchKey(1), StreamId(1), MemberId(1));
+        let watch = WatchKey(1);
+        let stream = StreamId(1);
+        let member = MemberId(1);
         let request = WatchRequest { keys: KeyRange::all(), ..WatchRequest::default() };
         story.see(Observation::WatchOpen { watch, stream, member, request, resumes: None });
         story.see(Observation::WatchCreated { watch, watch_id: 0, header: header((1, 11, 2)) });

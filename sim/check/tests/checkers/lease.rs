@@ -77,7 +77,8 @@ impl Story {
     fn attach(&mut self, seconds: f64) {
         let put = Put { key: "k".into(), value: format!("{}", self.op).into(), lease: LEASE, ..Put::default() };
         self.head += 1;
-        let (op, revision) = (self.call(seconds, Request::Put(put.clone())), Revision(self.head));
+        let op = self.call(seconds, Request::Put(put.clone()));
+        let revision = Revision(self.head);
         let live = model::Live { value: put.value, created: Revision(2), version: self.head - 1, lease: LEASE };
         let writes = Some(vec![model::Write { key: put.key, live: Some(live) }]);
         self.see(
@@ -88,7 +89,8 @@ impl Story {
     }
 
     fn ended(&mut self, seconds: f64) {
-        let (index, cause) = (Index(self.seq), Cause::LeaseRevoked(LEASE));
+        let index = Index(self.seq);
+        let cause = Cause::LeaseRevoked(LEASE);
         let applied = Applied { index, revision: Revision(self.head), cause, ..Applied::default() };
         self.see(seconds, Observation::Applied { member: MemberId(1), applied });
     }
@@ -368,7 +370,8 @@ fn a_list_of_all_leases_has_those_that_live_and_no_others() {
 fn a_renewal_that_came_in_time_holds_the_lease() {
     for (asked, answered, may_end) in [(10.5, 20.0, false), (10.5, 12.0, true), (9.0, 20.0, true), (12.0, 20.0, true)] {
         let mut story = Story::granted(0);
-        let (member, lease) = (MemberId(1), LEASE);
+        let member = MemberId(1);
+        let lease = LEASE;
         story.see(asked, Observation::RenewalAsked { member, lease });
         if answered < 15.0 {
             story.see(answered, Observation::RenewalAnswered { member, lease });

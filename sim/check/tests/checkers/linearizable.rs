@@ -25,7 +25,8 @@ fn always_caught(bug: impl Fn(u64) -> Bug, base: Shape, at_least: usize) {
         for seed in 0..40 {
             let bug = bug(seed);
             let shape = Shape { white_box, causes, bug: Some(bug), ..base };
-            let (wrong, right) = (generate(seed, shape), generate(seed, Shape { bug: None, ..shape }));
+            let wrong = generate(seed, shape);
+            let right = generate(seed, Shape { bug: None, ..shape });
             if wrong.events == right.events {
                 continue; // the bug did not happen
             }

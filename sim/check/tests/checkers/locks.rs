@@ -12,7 +12,8 @@ fn second(number: u64) -> Moment {
 
 #[test]
 fn a_session_is_not_alive_after_its_lease_has_ended() {
-    let (mut locks, truth) = (Locks::new(0), Linearizable::new(0));
+    let mut locks = Locks::new(0);
+    let truth = Linearizable::new(0);
     locks.observe(second(1), LockEvent::Alive(LEASE, 2), None, &truth).unwrap();
     locks.lease_ended(second(2), LEASE);
     let violation = locks.observe(second(3), LockEvent::Alive(LEASE, 2), None, &truth).unwrap_err();
@@ -21,7 +22,8 @@ fn a_session_is_not_alive_after_its_lease_has_ended() {
 
 #[test]
 fn a_lock_is_not_acquired_with_a_key_that_does_not_exist() {
-    let (mut locks, truth) = (Locks::new(0), Linearizable::new(0));
+    let mut locks = Locks::new(0);
+    let truth = Linearizable::new(0);
     let acquired = LockEvent::Acquired(LEASE, "queue/a/7".into(), truth.model().head());
     let violation = locks.observe(second(1), acquired, None, &truth).unwrap_err();
     assert!(violation.to_string().contains("the first key of the queue was"), "{violation}");
@@ -58,7 +60,8 @@ fn a_range_delete_excuses_the_deletion_of_a_queue_only_until_it_has_returned() {
         checkers
             .note_unrecorded(&history::Request::Put(history::Put { key: "queue/a/7".into(), ..Default::default() }));
         let delete = history::DeleteRange { keys: history::KeyRange::all(), prev_kv: false };
-        let (op, request) = (OpId(1), history::Request::DeleteRange(delete));
+        let op = OpId(1);
+        let request = history::Request::DeleteRange(delete);
         checkers.observe(second(1), Observation::Call { op, client: ClientId(0), member: MemberId(1), request });
         if has_returned {
             let outcome = history::Outcome::DefinitelyNot(history::Rejection::Denied);

@@ -52,10 +52,14 @@ impl Run {
     }
 
     fn call_at(&mut self, process: usize, request: Request, at: Revision) -> &mut Call {
-        let (sent, response) = (self.now(), Some(self.apply(&request, at)));
-        let (op, connection, ended) = (OpId(self.0.calls.len() as u64), process as u64, Some(self.now()));
-        let (member, operation, (error, is_rejected, delay)) =
-            (MemberId(1), Operation::Store(request), Default::default());
+        let sent = self.now();
+        let response = Some(self.apply(&request, at));
+        let op = OpId(self.0.calls.len() as u64);
+        let connection = process as u64;
+        let ended = Some(self.now());
+        let member = MemberId(1);
+        let operation = Operation::Store(request);
+        let (error, is_rejected, delay) = Default::default();
         self.0.calls.push(Call {
             op,
             process,
@@ -91,10 +95,13 @@ impl Run {
     }
 
     fn watch(&mut self, start: i64) -> &mut Watch {
-        let (sent, created) = (self.now(), Some(self.head()));
+        let sent = self.now();
+        let created = Some(self.head());
         let request = WatchRequest { keys: keys(), start: Revision(start), ..WatchRequest::default() };
         let (requires_leader, delay, events, progress, end) = Default::default();
-        let (process, connection, member) = (A, 0, MemberId(1));
+        let process = A;
+        let connection = 0;
+        let member = MemberId(1);
         self.0.watches.push(Watch {
             process,
             connection,

@@ -265,7 +265,8 @@ fn a_leader_that_changes_the_configuration_too_early_is_caught() {
     let change = |index: u64, voters: &[u64]| [configured(index, 2, voters, &[]), append(1, index, 2)];
     let say = || promise(1, DurableMessage::Message { term: Term(2) });
     let told = |stories: &[&[Observation]]| stories.concat().into_iter().chain([say()]).collect::<Vec<_>>();
-    let (first, second) = (change(3, &[1, 2, 3, 4]), change(4, &[1, 2, 3]));
+    let first = change(3, &[1, 2, 3, 4]);
+    let second = change(4, &[1, 2, 3]);
     check(told(&[&led, &first]), "changes the configuration at i3 before an entry of its own term t2 is committed");
     // What is committed together with the change is reported after it.
     check(told(&[&led, &first, &[commit(1, 2)]]), "");

@@ -28,7 +28,8 @@ fn condition(member: MemberId, condition: Condition, holds: bool) -> Observation
 
 /// Returns whether n1 may return the error, between the times 100 and 110, after these observations at time 50.
 fn is_justified(message: &str, request: Request, before: &[Observation]) -> bool {
-    let (mut checker, model) = (Rejections::new(LIMITS), Model::default());
+    let mut checker = Rejections::new(LIMITS);
+    let model = Model::default();
     let voter =
         Observation::Admission { member: N1, state: Admission { is_learner: Some(false), ..Admission::default() } };
     for observation in [&voter].into_iter().chain(before) {

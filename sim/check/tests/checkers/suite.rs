@@ -40,7 +40,8 @@ fn a_hash_that_ignores_a_write_is_caught() {
 #[test]
 fn a_checkpoint_or_snapshot_that_holds_something_else_is_caught() {
     let found = |member, index, hash| {
-        let (index, revision) = (Index(index), Revision(1));
+        let index = Index(index);
+        let revision = Revision(1);
         Observation::StateFound { member: MemberId(member), index, revision, hash }
     };
     assert_eq!(hashes(&[apply(1, 5, 7), found(1, 5, 7), found(2, 5, 7)]), "");
@@ -77,7 +78,8 @@ fn black_box_mode_ignores_what_members_say() {
 fn different_histories_behind_equal_revisions_are_caught() {
     use evenkeel_check::hash_kv::HashKv;
     let answer = |member, revision, compacted, hash| {
-        let (revision, compacted) = (Revision(revision), Revision(compacted));
+        let revision = Revision(revision);
+        let compacted = Revision(compacted);
         HashKv { member: MemberId(member), revision, compacted, hash }
     };
     let judge = |hashes: Vec<HashKv>| {
@@ -119,7 +121,8 @@ fn a_linearizable_read_needs_messages_from_a_quorum_after_its_call() {
         let mut checkers = Checkers::new(&Config { voters, ..Config::default() }).unwrap();
         checkers.note_message(MemberId(3), 1);
         let request = Request::Range(Range { serializable, ..Range::of(KeyRange::all()) });
-        let (op, member) = (OpId(1), MemberId(1));
+        let op = OpId(1);
+        let member = MemberId(1);
         checkers.observe(Moment::new(10, 1), Observation::Call { op, client: ClientId(1), member, request });
         checkers.note_message(MemberId(1), sent[0]);
         checkers.note_message(MemberId(2), sent[1]);

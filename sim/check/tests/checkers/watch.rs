@@ -197,7 +197,8 @@ impl Story {
     }
 
     fn call(&mut self, op: u64, request: Request, revision: i64, body: Body) {
-        let (op, member) = (OpId(op), MemberId(1));
+        let op = OpId(op);
+        let member = MemberId(1);
         self.see(Observation::Call { op, client: ClientId(0), member, request });
         let header = Header { member, revision: Revision(revision), term: Term(1), ..Header::default() };
         self.see(Observation::Return { op, outcome: Outcome::Ok(header, body) });
@@ -210,7 +211,8 @@ impl Story {
             progress_notify: true,
             ..WatchRequest::default()
         };
-        let (stream, member) = (StreamId(1), MemberId(1));
+        let stream = StreamId(1);
+        let member = MemberId(1);
         let resumes = resumes.map(WatchKey);
         self.see(Observation::WatchOpen { watch: WatchKey(watch), stream, member, request, resumes });
     }
@@ -226,7 +228,9 @@ impl Story {
             return;
         }
         let header = Header { member: MemberId(1), revision: Revision(revision), term: Term(1), ..Header::default() };
-        let (created, modified, version) = (Revision(2), Revision(revision), revision - 1);
+        let created = Revision(2);
+        let modified = Revision(revision);
+        let version = revision - 1;
         let value = format!("v{}", revision - 2).into();
         let kv = KeyValue { key: "k".into(), value, created, modified, version, lease: LeaseId::NONE };
         let events = vec![Event { deleted: false, kv, prev_kv: None }];
@@ -239,7 +243,8 @@ impl Story {
     }
 
     fn canceled(&mut self, watch: u64, compact: i64) {
-        let (watch, compact_revision) = (WatchKey(watch), Revision(compact));
+        let watch = WatchKey(watch);
+        let compact_revision = Revision(compact);
         self.see(Observation::WatchCanceled { watch, compact_revision, reason: String::new() });
     }
 
@@ -301,7 +306,9 @@ fn a_quiet_watch_that_is_told_only_when_it_asks_is_caught() {
 /// A bookmark that stands behind a long history of the same stream is as late as that; one behind nothing is not excused.
 #[test]
 fn a_bookmark_behind_history_that_is_still_to_come_is_not_yet_late() {
-    let (quiet, told, history) = (1, 2, 3);
+    let quiet = 1;
+    let told = 2;
+    let history = 3;
     for behind in [true, false] {
         let mut story = Story::new(6);
         for (watch, watch_id) in [(quiet, 0), (told, 1)] {
@@ -344,7 +351,8 @@ fn a_watch_that_answers_pings_and_shows_nothing_is_caught() {
 
 #[test]
 fn only_a_silent_watch_of_the_client_library_gets_time_to_reconnect_after_a_power_loss() {
-    let (library, pinned) = (MemberId::ANY, MemberId(1));
+    let library = MemberId::ANY;
+    let pinned = MemberId(1);
     for (member, has_power_loss, is_heard, seconds, is_late) in [
         (library, true, false, 8, false),
         (library, true, false, 10, true),
@@ -508,7 +516,8 @@ fn a_message_for_a_watch_that_nobody_opened_is_caught() {
     story.open(1, 0, None);
     story.created(1, 0, 2);
     story.is_fine();
-    let (stream, member) = (StreamId(1), MemberId(1));
+    let stream = StreamId(1);
+    let member = MemberId(1);
     story.see(Observation::WatchStray { stream, member, watch_id: 7, what: "events" });
     story.says("n1 sent events for watch_id 7 on stream1, which has no such watch");
 }
@@ -526,10 +535,13 @@ fn a_cancel_that_nobody_asked_for_needs_a_reason_of_the_request() {
         (KeyRange::all(), 0, "", "the server gave no reason"),
     ] {
         let mut story = Story::new(1);
-        let (watch, stream, member) = (WatchKey(1), StreamId(1), MemberId(1));
+        let watch = WatchKey(1);
+        let stream = StreamId(1);
+        let member = MemberId(1);
         let request = WatchRequest { keys, start: Revision(start), ..WatchRequest::default() };
         story.see(Observation::WatchOpen { watch, stream, member, request, resumes: None });
-        let (compact_revision, reason) = (Revision(0), reason.to_owned());
+        let compact_revision = Revision(0);
+        let reason = reason.to_owned();
         story.see(Observation::WatchCanceled { watch, compact_revision, reason });
         if found.is_empty() { story.is_fine() } else { story.says(found) }
     }
@@ -539,13 +551,17 @@ fn a_cancel_that_nobody_asked_for_needs_a_reason_of_the_request() {
 fn fragments_join_to_one_response() {
     let fragments = |parts: &[(i64, i64, bool)]| {
         let mut story = Story::new(4);
-        let (watch, stream, member) = (WatchKey(1), StreamId(1), MemberId(1));
+        let watch = WatchKey(1);
+        let stream = StreamId(1);
+        let member = MemberId(1);
         let request = WatchRequest { keys: KeyRange::all(), start: Revision(2), fragment: true, ..Default::default() };
         story.see(Observation::WatchOpen { watch, stream, member, request, resumes: None });
         story.created(1, 0, 5);
         for (revision, head, fragment) in parts {
             let header = Header { member, revision: Revision(*head), term: Term(1), ..Header::default() };
-            let (created, modified, version) = (Revision(2), Revision(*revision), revision - 1);
+            let created = Revision(2);
+            let modified = Revision(*revision);
+            let version = revision - 1;
             let value = format!("v{}", revision - 2).into();
             let kv = KeyValue { key: "k".into(), value, created, modified, version, lease: LeaseId::NONE };
             let events = vec![Event { deleted: false, kv, prev_kv: None }];

@@ -222,7 +222,8 @@ impl World {
         self.emit(Observation::Call { op: OpId(op), client: ClientId(client), member, request: request.clone() });
         self.running.insert(op, Running { client, member, request, outcome: None, unknown });
         self.clients[client as usize].busy = true;
-        let (there, back) = (self.rng.below(5) * MILLI, self.rng.below(5) * MILLI);
+        let there = self.rng.below(5) * MILLI;
+        let back = self.rng.below(5) * MILLI;
         if !unknown {
             self.later(there, Todo::Effect(op));
             self.later(there + back, Todo::Return(op));
@@ -338,7 +339,8 @@ impl World {
     }
 
     fn branch(&mut self, op: u64, depth: u64, base: u64) -> Vec<TxnOp> {
-        let (mut ops, mut taken) = (Vec::new(), BTreeSet::new());
+        let mut ops = Vec::new();
+        let mut taken = BTreeSet::new();
         for n in 0..self.rng.below(3) {
             match self.rng.below(4) {
                 0 => ops.push(TxnOp::Range(Range::of(self.keys()))),
@@ -387,7 +389,9 @@ impl World {
 
     fn effect(&mut self, op: u64) {
         let Some(Running { member, request, unknown, .. }) = self.running.get(&op) else { return };
-        let (member, request, unknown) = (*member, request.clone(), *unknown);
+        let member = *member;
+        let request = request.clone();
+        let unknown = *unknown;
         let outcome = self.perform(op, member, &request, unknown);
         let running = self.running.get_mut(&op).expect("just seen");
         running.outcome = Some(outcome);
@@ -538,7 +542,9 @@ impl World {
             progress_notify: false,
             fragment: n == 0,
         };
-        let (watch, stream, member) = (WatchKey(n), StreamId(n / 2), MemberId(1 + n / 2 % 3));
+        let watch = WatchKey(n);
+        let stream = StreamId(n / 2);
+        let member = MemberId(1 + n / 2 % 3);
         self.emit(Observation::WatchOpen { watch, stream, member, request: request.clone(), resumes: None });
         let header = self.header(member, self.model.head());
         self.emit(Observation::WatchCreated { watch, watch_id: n as i64, header });
@@ -551,7 +557,9 @@ impl World {
         let head = self.model.head();
         let watcher = &self.watchers[&n];
         let behind = (head.0 - watcher.sent.0) as u64;
-        let (stream, member, request) = (watcher.stream, watcher.member, watcher.request.clone());
+        let stream = watcher.stream;
+        let member = watcher.member;
+        let request = watcher.request.clone();
         let upto = Revision(head.0 - if last { 0 } else { self.rng.below(behind.min(3) + 1) as i64 });
         let mut events = Vec::new();
         for revision in (self.watchers[&n].sent.0 + 1).max(2)..=upto.0 {

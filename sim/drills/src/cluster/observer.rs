@@ -75,7 +75,8 @@ impl DrillObserver {
 
 impl Observer for DrillObserver {
     fn observe(&self, event: Event<'_>) {
-        let (mut history, mut own) = (self.history.lock().expect("one thread"), self.own.lock().expect("one thread"));
+        let mut history = self.history.lock().expect("one thread");
+        let mut own = self.own.lock().expect("one thread");
         if let Err(wrong) = self.check(&mut history, &mut own, event) {
             self.run_log.report_drill(format!("on {} in a drill, {wrong}", name(self.machine)));
         }

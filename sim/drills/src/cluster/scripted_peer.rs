@@ -33,7 +33,8 @@ impl DrillCluster<'_> {
         self.power_off(member);
         self.log(member, "is replaced by a script");
         let cluster = initial_members(&self.members[member].config).must_succeed("computing the cluster ID")?.0.cluster;
-        let (network, (sender, inbox)) = (self.side.net.plug(self.id(member)), queue::queue(INBOX));
+        let network = self.side.net.plug(self.id(member));
+        let (sender, inbox) = queue::queue(INBOX);
         network.start(id, cluster, sender);
         network.set_peers(vec![Peer { id: self.id(target), urls: self.peer_urls(target) }]);
         let ids = Ids { cluster, member: id.0 };
@@ -63,7 +64,8 @@ impl ScriptedPeer {
 
     /// Collects the queries that arrive until `end`, and discards all other messages.
     pub async fn queries_until(&mut self, end: impl Future<Output = ()>) -> Vec<PendingQuery> {
-        let (mut end, mut queries) = (std::pin::pin!(end), Vec::new());
+        let mut end = std::pin::pin!(end);
+        let mut queries = Vec::new();
         loop {
             tokio::select! {
                 biased;

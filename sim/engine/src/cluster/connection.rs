@@ -55,7 +55,8 @@ fn unexpected_error(request: &impl std::fmt::Debug, status: &Status, by: &Creden
             matches!(outcome, Outcome::Unknown(UnknownReason::Other) | Outcome::DefinitelyNot(Rejection::Invalid))
         }
     };
-    let (code, text) = (status.code(), status.message());
+    let code = status.code();
+    let text = status.message();
     odd.then(|| format!("to {:.QUOTED_CHARS_MAX$} no member may answer {code:?}: {text}", format!("{request:?}")))
 }
 
@@ -95,7 +96,8 @@ impl Connection {
     pub fn pinned(url: &str, options: impl Fn(Option<&str>) -> ConnectOptions, time: Time) -> Connection {
         let [of_root, of_users] = [Some(ROOT), None]
             .map(|name| Channel::pinned(url, options(name).with_timeout(Duration::MAX).with_require_leader(false)));
-        let (credentials, odd) = (Credentials::Root, Arc::default());
+        let credentials = Credentials::Root;
+        let odd = Arc::default();
         Connection {
             of_root,
             of_users,
@@ -339,7 +341,9 @@ impl Connection {
         let is_login =
             self.credentials == Credentials::Password && error.message() == RequestError::TooManyRequests.text();
         let request = request.filter(|_| !is_login);
-        let (sent, request, message) = (sent.as_nanos() as u64, request.cloned(), error.message().to_owned());
+        let sent = sent.as_nanos() as u64;
+        let request = request.cloned();
+        let message = error.message().to_owned();
         run_log.observe(Observation::Failed(Box::new(ClientError { member: *member, sent, rpc, request, message })));
     }
 

@@ -186,7 +186,8 @@ pub fn event(event: mvccpb::Event) -> Event {
 /// Converts a response header from protobuf. `member` returns the number of the member that sent it.
 pub fn header(header: Option<&pb::ResponseHeader>, member: impl Fn(&pb::ResponseHeader) -> MemberId) -> Header {
     let header = header.cloned().unwrap_or_default();
-    let (revision, term) = (Revision(header.revision), Term(header.raft_term));
+    let revision = Revision(header.revision);
+    let term = Term(header.raft_term);
     Header { member: member(&header), id: header.member_id, revision, term }
 }
 

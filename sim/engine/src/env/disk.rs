@@ -324,7 +324,8 @@ impl File for OpenFile {
     }
 
     fn write_at(&self, offset: u64, data: Bytes) -> Pending {
-        let (disk, written) = (self.disk.clone(), self.write_now(offset, data));
+        let disk = self.disk.clone();
+        let written = self.write_now(offset, data);
         Box::pin(async move {
             written?;
             while let Some(until) = disk.with(|store, now| store.writes_block_until(now)) {

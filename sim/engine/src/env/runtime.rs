@@ -96,7 +96,8 @@ pub fn node_ip(number: u8) -> IpAddr {
 }
 
 async fn sweep() {
-    let (time, handle) = (SimTime::current(), Handle::current());
+    let time = SimTime::current();
+    let handle = Handle::current();
     loop {
         time.sleep(SWEEP_EVERY).await;
         handle.metrics().num_tasks();

@@ -129,7 +129,9 @@ impl Nemesis {
         F: Future<Output = Result<T, tonic::Status>>,
     {
         let give_up = self.run_log.now() + OPERATOR_TIMEOUT;
-        let (mut last, mut silent, mut turn) = (String::from("nobody answers"), false, 0);
+        let mut last = String::from("nobody answers");
+        let mut silent = false;
+        let mut turn = 0;
         while self.run_log.now() < give_up {
             let serving: Vec<u64> = self.cluster.members().filter(|m| m.is_up()).map(|m| m.number).collect();
             let leader = self.cluster.leader().filter(|leader| serving.contains(leader));
@@ -172,7 +174,8 @@ impl Nemesis {
         // The typed API opens a new connection for this call, which delays the transfer.
         let is_typed = self.workload.uses_rare_options;
         let connection = self.connections[leader as usize - 1].clone().with_rare_options(is_typed);
-        let (sent, term) = (self.run_log.now(), self.cluster.machine(leader).observer.standing().term.0);
+        let sent = self.run_log.now();
+        let term = self.cluster.machine(leader).observer.standing().term.0;
         self.cluster.machine(to).observer.change(|seen| seen.appointed_for = term + 1);
         match self.bounded(self.justified((to, Some(request.target_id)), true, connection.move_leader(request))).await {
             RequestOutcome::Done(_) => self.ended(id, None),
@@ -198,7 +201,8 @@ impl Nemesis {
     pub(super) async fn disarm(self: &Arc<Self>, step: &verb::Disarm, id: &str) {
         self.ended(id, self.clear_alarms(step.compact).await.err().as_deref());
         if step.keep_watching == Some(true) {
-            let (nemesis, compact) = (Arc::clone(self), step.compact);
+            let nemesis = Arc::clone(self);
+            let compact = step.compact;
             tokio::spawn(async move {
                 while !nemesis.workload.has_stopped() {
                     let list = |connection: Connection| async move { connection.alarm(Default::default()).await };
@@ -433,7 +437,8 @@ impl Nemesis {
             self.cluster.machine(**number).is_up() && **since + REMOVED_EXIT_TIMEOUT < now
         };
         let (number, since) = leaving.iter().find(stays)?;
-        let (timeout, since) = (REMOVED_EXIT_TIMEOUT.as_secs(), since.as_secs_f64());
+        let timeout = REMOVED_EXIT_TIMEOUT.as_secs();
+        let since = since.as_secs_f64();
         Some(format!(
             "n{number} was removed, and its process still runs {timeout} s after {since:.3} s, when it could know"
         ))
@@ -522,7 +527,8 @@ impl Nemesis {
             self.cluster.machine(number).begin_roll(to);
         }
         let mut left: Vec<u64> = self.cluster.numbers().collect();
-        let (mut done, mut swapped) = (BTreeSet::new(), 0_u32);
+        let mut done = BTreeSet::new();
+        let mut swapped = 0_u32;
         let pick = self.draws.label(&format!("step/{id}/order"));
         while !left.is_empty() && swapped < SWAPS_MAX && !self.is_quiesced() {
             let leader = self.cluster.leader();

@@ -36,7 +36,8 @@ struct Subject<'a>(&'a str, &'a str, Option<&'a KeyRange>);
 impl Subject<'_> {
     /// Returns what an error says about the users and roles.
     fn fact(self, error: &str) -> Option<Fact> {
-        let (user, role) = (self.0.to_owned(), self.1.to_owned());
+        let user = self.0.to_owned();
+        let role = self.1.to_owned();
         Some(match RequestError::from_text(error)? {
             RequestError::UserNotFound => Fact::HasUser(user, false),
             RequestError::UserAlreadyExist => Fact::HasUser(user, true),
@@ -93,7 +94,8 @@ impl Nemesis {
             Ok::<_, String>(())
         };
         self.ended(id, outcome.await.err().as_deref());
-        let (nemesis, id) = (Arc::clone(self), id.to_owned());
+        let nemesis = Arc::clone(self);
+        let id = id.to_owned();
         tokio::spawn(async move {
             while !nemesis.is_quiesced() {
                 nemesis.run_log.time().sleep(POLL_INTERVAL).await;
@@ -105,7 +107,8 @@ impl Nemesis {
     }
 
     pub(crate) async fn permit(&self, step: &verb::Permit, id: &str) {
-        let (user, users) = (step.user.0.as_str(), self.known_users());
+        let user = step.user.0.as_str();
+        let users = self.known_users();
         let grants = Grant::all(&users.groups[user], &step.permissions);
         let before = users.stated.lock().expect("one thread").insert(user.to_owned(), grants.clone());
         let outcome = async {

@@ -59,7 +59,8 @@ impl Observer for Comparison {
 impl Nemesis {
     /// Downloads a snapshot file from a member. Also returns the state from which the member made it.
     pub(super) async fn save(&self, number: u64) -> Result<(Bytes, Contents), String> {
-        let (connection, sent) = (&self.connections[number as usize - 1], self.run_log.now());
+        let connection = &self.connections[number as usize - 1];
+        let sent = self.run_log.now();
         let committed =
             self.cluster.leader().map_or(0, |it| self.cluster.machine(it).observer.with(|seen| seen.applied));
         let (file, revision) = match connection
@@ -138,7 +139,8 @@ impl Nemesis {
             let started = side.start((machine, member), side.config(machine), &disk, observer.clone()).await;
             started.map_err(|error| error.to_string())?;
         }
-        let (of_file, mut found) = (restore::hash::of_backup(&file, 0).await?, Vec::new());
+        let of_file = restore::hash::of_backup(&file, 0).await?;
+        let mut found = Vec::new();
         for machine in MACHINES {
             let (connection, hash) = side.serving(machine).await?;
             // A restored lease may have expired already.
@@ -158,7 +160,8 @@ impl Nemesis {
             copy[bit as usize / 8] ^= 1 << (bit % 8);
             (Bytes::from(copy), format!("in which bit {bit} is flipped"))
         };
-        let (len, (page_bytes, head_bytes)) = (file.len() as u64, PAGE_BYTES);
+        let len = file.len() as u64;
+        let (page_bytes, head_bytes) = PAGE_BYTES;
         let in_structure =
             || 8 * page_bytes * side.below("page", len / page_bytes) + side.below("page", 8 * head_bytes);
         let kept = side.below("truncated", 2 * page_bytes) as usize;

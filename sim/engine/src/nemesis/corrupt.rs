@@ -99,7 +99,8 @@ impl Nemesis {
         let disk = &self.cluster.machine(number).disk;
         let (file, len) = disk.files().into_iter().filter(|(file, _)| file.ends_with(".ckpt")).max()?;
         let index = u64::from_str_radix(file.strip_prefix("checkpoint/")?.strip_suffix(".ckpt")?, 16).ok()?;
-        let (bytes, mut decoder) = (disk.peek(&file, 0, len as usize)?, BlockDecoder::new(index));
+        let bytes = disk.peek(&file, 0, len as usize)?;
+        let mut decoder = BlockDecoder::new(index);
         decoder.feed(&bytes);
         while decoder.next_block().ok()?.is_some() {}
         decoder.ended().then(|| {
@@ -139,7 +140,8 @@ impl Nemesis {
     async fn require(&self, number: u64, done: &str, mut is_pending: impl FnMut() -> bool) -> bool {
         let config = &self.cluster.machine(number).config;
         let allowed = config.checks.every.unwrap_or_default() * CHECKS + config.election_timeout * ELECTIONS;
-        let (mut since, mut was_fault_free) = (self.run_log.now(), true);
+        let mut since = self.run_log.now();
+        let mut was_fault_free = true;
         while is_pending() {
             if self.has_other_faults() || !self.cluster.machine(number).is_up() {
                 (since, was_fault_free) = (self.run_log.now(), false);
@@ -155,17 +157,16 @@ impl Nemesis {
     }
 
     fn drop_snapshots_of(&self, number: u64) -> Vec<RuleId> {
-        let (from, kinds) = (
-            self.cluster.station(number),
-            Kinds::named([MessageKind::Snapshot.name()]).expect("it is a kind of message"),
-        );
+        let from = self.cluster.station(number);
+        let kinds = Kinds::named([MessageKind::Snapshot.name()]).expect("it is a kind of message");
         let drop_to = |other| Rule { from, to: self.cluster.station(other), kinds, effect: Effect::Drop(1.0) };
         let others = self.cluster.numbers().filter(|other| *other != number);
         others.map(|other| self.cluster.net.add_rule(drop_to(other))).collect()
     }
 
     async fn diverge(&self, number: u64, fault: InjectedFault) -> bool {
-        let (divergence, rules) = (|| self.run_log.divergence(), self.drop_snapshots_of(number));
+        let divergence = || self.run_log.divergence();
+        let rules = self.drop_snapshots_of(number);
         let mut was_fault_free = true;
         divergence().arm(number, fault);
         let is_injected = self
@@ -192,7 +193,8 @@ impl Nemesis {
     }
 
     async fn corrupt_value(&self, number: u64, id: &str) -> bool {
-        let (machine, label) = (self.cluster.machine(number), self.draws.label(&format!("step/{id}/value")));
+        let machine = self.cluster.machine(number);
+        let label = self.draws.label(&format!("step/{id}/value"));
         let stored = || machine.observer.follow_store(false).map_or_else(Vec::new, |store| values(&store).collect());
         let is_injected = self.eventually(|| !stored().is_empty()).await;
         if is_injected {
@@ -200,8 +202,8 @@ impl Nemesis {
             let mut all = stored();
             all.sort_unstable_by_key(|value| (value.segment, value.offset));
             let value = all[all.len() - 1 - self.draws.below(label, all.len().div_ceil(4) as u64) as usize];
-            let (file, offset) =
-                (segment_file(value.segment), u64::from(value.offset) + self.draws.below(label, value.len.into()));
+            let file = segment_file(value.segment);
+            let offset = u64::from(value.offset) + self.draws.below(label, value.len.into());
             let original = machine.disk.peek(&file, offset, 1).unwrap_or_default();
             let counts = || machine.observer.with(|seen| (seen.detections, seen.repairs));
             let before = counts();

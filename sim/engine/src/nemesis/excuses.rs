@@ -58,7 +58,8 @@ impl Affected {
 impl Nemesis {
     /// Call this whenever a fault begins or ends, and regularly in between.
     pub fn update_excuses(&self) {
-        let (now, mut affected) = (self.run_log.now(), self.affected.lock().expect("one thread"));
+        let now = self.run_log.now();
+        let mut affected = self.affected.lock().expect("one thread");
         let absent = self.cluster.members().filter(|machine| !machine.is_up()).map(|machine| machine.number);
         affected.extend(now, absent);
         for (number, last) in affected.last.iter().filter(|(number, _)| !ALL_MEMBERS.contains(number)) {
@@ -111,7 +112,8 @@ mod tests {
 
     #[test]
     fn a_fault_excuses_the_whole_cluster_only_if_it_affects_the_leader_or_leaves_no_quorum() {
-        let (mut affected, second) = (Affected::default(), Duration::from_secs);
+        let mut affected = Affected::default();
+        let second = Duration::from_secs;
         let since = |affected: &Affected, leader| affected.healthy_since(Some(leader), &[1, 2, 3]).as_secs();
         affected.begin(&[3]);
         affected.extend(second(5), std::iter::empty());

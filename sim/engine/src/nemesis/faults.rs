@@ -144,8 +144,11 @@ impl Nemesis {
     /// Delays members at a failpoint for the step's duration.
     async fn stall(&self, step: &Stall, hold: Option<Duration>, id: &str) {
         let members = self.members(&step.node, id, &[]);
-        let (share, by) = (self.draws.label(&format!("step/{id}/stalls")), self.draws.label(&format!("step/{id}/by")));
-        let (draws, wanted, range) = (self.draws.clone(), step.share.0, step.by.low.to_std()..step.by.high.to_std());
+        let share = self.draws.label(&format!("step/{id}/stalls"));
+        let by = self.draws.label(&format!("step/{id}/by"));
+        let draws = self.draws.clone();
+        let wanted = step.share.0;
+        let range = step.by.low.to_std()..step.by.high.to_std();
         let stalled = members.clone();
         let wait =
             move |node| (stalled.contains(&node) && draws.chance(share, wanted)).then(|| draws.within(by, &range));
@@ -264,7 +267,8 @@ impl Nemesis {
 
     /// Restarts a member after corrupting the end of its WAL.
     async fn corrupt_tail(&self, number: u64, how: TailFault, id: &str) {
-        let (machine, voters) = (self.cluster.machine(number), self.cluster.names().voters().len());
+        let machine = self.cluster.machine(number);
+        let voters = self.cluster.names().voters().len();
         // A sole voter may lose its most recent writes to corruption. This limit is documented.
         let may_be_alone = voters < 2 || voters == 2 && self.is_operated();
         let was_running = machine.is_meant_to_run();

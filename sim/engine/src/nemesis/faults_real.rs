@@ -21,7 +21,8 @@ impl Nemesis {
     }
 
     async fn restore(&self, step: &Restore, id: &str) {
-        let (cluster, programs) = (&self.cluster, self.programs.get().expect("real runs restore only under a program"));
+        let cluster = &self.cluster;
+        let programs = self.programs.get().expect("real runs restore only under a program");
         let Some(number) = self.members(&step.node, id, &[]).first().copied() else { return };
         let Some(_turn) = self.turn(id).await else { return };
         let time = self.run_log.time();

@@ -201,7 +201,8 @@ impl Nemesis {
 
     /// The members that a message passes, including both ends.
     fn route(&self, from: u64, to: u64) -> Vec<u64> {
-        let (names, sender) = (self.cluster.names(), inspector(self.cluster.machine(from)));
+        let names = self.cluster.names();
+        let sender = inspector(self.cluster.machine(from));
         let relays = sender.into_iter().flat_map(|sender| sender.relays_to(NodeId(names.id(to))));
         [from].into_iter().chain(relays.map(|id| names.number(id.0))).chain([to]).collect()
     }
@@ -225,7 +226,8 @@ impl Nemesis {
 
     /// Returns whether there is a leader and every voter takes part. A voter that is being replaced counts towards the quorum, but cannot vote.
     fn has_all_voters(&self) -> bool {
-        let (configuration, voters) = (self.cluster.names().configuration(), self.cluster.names().voters());
+        let configuration = self.cluster.names().configuration();
+        let voters = self.cluster.names().voters();
         let serves = |number: &u64| self.cluster.machine(*number).observer.with(|seen| seen.ready && 0 < seen.applied);
         self.cluster.leader().is_some()
             && configuration.outgoing.is_empty()
@@ -336,7 +338,8 @@ impl Nemesis {
         member: MemberId,
         request: Request,
     ) -> Result<(Header, Body), String> {
-        let (run_log, names) = (self.run_log.clone(), self.cluster.names().clone());
+        let run_log = self.run_log.clone();
+        let names = self.cluster.names().clone();
         let call = tokio::spawn(async move {
             let op = run_log.call(0, ClientId(0), member, &request);
             names.called(op, &request);

@@ -47,7 +47,8 @@ impl Nemesis {
     /// Checks the error of a transfer from the leader of a term to the machine `to`. A transfer cannot have timed out if the target
     /// has won the next term in much less than an election timeout.
     pub(super) fn check_failed_transfer(&self, (from, term): (u64, u64), to: u64, sent: Duration, error: &str) {
-        let (machine, took) = (self.cluster.machine(from), self.run_log.now() - sent);
+        let machine = self.cluster.machine(from);
+        let took = self.run_log.now() - sent;
         let standing = machine.observer.standing();
         let has_won = standing.term.0 == term + 1 && standing.leader == Some(NodeId(self.cluster.names().id(to)));
         let election_timeout = Duration::from_nanos(self.run_log.lock().oracles.config().election_timeout_nanos);
@@ -74,7 +75,8 @@ impl Nemesis {
             let ids: Vec<NodeId> =
                 id.map_or_else(|| names.ids(number), |id| vec![id]).into_iter().map(NodeId).collect();
             if !names.configurations_since(since).iter().any(|it| justifies(it, status.message(), &ids)) {
-                let (error, now) = (status.message(), names.configuration());
+                let error = status.message();
+                let now = names.configuration();
                 let message =
                     format!("a request about n{number} failed with \"{error}\", but the membership is {now:?}");
                 self.run_log.report(rejections::NAME, message);

@@ -61,7 +61,8 @@ struct Image(BTreeMap<String, Vec<u8>>);
 
 impl Output for Image {
     fn write(&mut self, path: &str, offset: u64, bytes: &[u8]) -> io::Result<()> {
-        let (file, range) = (self.0.entry(path.into()).or_default(), offset as usize..offset as usize + bytes.len());
+        let file = self.0.entry(path.into()).or_default();
+        let range = offset as usize..offset as usize + bytes.len();
         file.resize(file.len().max(range.end), 0);
         file[range].copy_from_slice(bytes);
         Ok(())
@@ -89,8 +90,10 @@ struct Conversion<'a> {
 
 impl Nemesis {
     pub(super) async fn move_members(self: &Arc<Self>, step: &verb::Move, id: &str) {
-        let (mut members, order) = (self.members(&step.node, id, &[]), self.draws.label(&format!("step/{id}/order")));
-        let (to_etcd, mut declined) = (step.to == Program::Etcd, None);
+        let mut members = self.members(&step.node, id, &[]);
+        let order = self.draws.label(&format!("step/{id}/order"));
+        let to_etcd = step.to == Program::Etcd;
+        let mut declined = None;
         while !members.is_empty() && !self.is_quiesced() {
             let number = members.remove(self.draws.below(order, members.len() as u64) as usize);
             if self.cluster.runs_etcd(number) == to_etcd || !self.cluster.machine(number).is_meant_to_run() {
@@ -136,10 +139,12 @@ impl Nemesis {
         if machine.rejoins() || 0 < machine.disk.counters().silent_faults {
             return Err("the member has no intact data".into());
         }
-        let (old, files) = (machine.disk.fork("retired", INSTANT_DISK), machine.disk.files());
+        let old = machine.disk.fork("retired", INSTANT_DISK);
+        let files = machine.disk.files();
         let converted = async {
             let directory = Directory::read(old.mount()).await?;
-            let (start, last) = (directory.checkpoint.start.index.0, directory.last().await?.index.0);
+            let start = directory.checkpoint.start.index.0;
+            let last = directory.last().await?.index.0;
             let conversion = Conversion {
                 nemesis: self,
                 label: format!("step/{id}/n{number}"),
@@ -252,7 +257,8 @@ impl Conversion<'_> {
         let restored = restore(&config, &disk, database, Options { skip_hash_check: true, ..Options::default() }).await;
         let restored = restored.map_err(|error| error.to_string())?;
         let export = Export::of(&Directory::read(disk).await?, 1).await?;
-        let (mut files, mut wal) = (files_of(&export).await?, wal::Encoder::new(export.ids));
+        let mut files = files_of(&export).await?;
+        let mut wal = wal::Encoder::new(export.ids);
         wal.push(Record::ENTRY, &messages::Entry { term: 1, index: 1, ..Default::default() });
         wal.push(Record::STATE, &export.hard_state);
         wal.push(Record::SNAPSHOT, &messages::SnapshotRecord { index: 1, term: 1, conf_state: None });
@@ -267,7 +273,8 @@ impl Conversion<'_> {
 
     /// Returns etcd's files for this log, with a database file at the entry `stored`.
     async fn etcd_files(&self, stored: u64) -> Result<BTreeMap<String, Bytes>, String> {
-        let (mut entries, mut pending) = (Vec::new(), Vec::new());
+        let mut entries = Vec::new();
+        let mut pending = Vec::new();
         for (entry, place) in self.directory.wal.iter().flat_map(|wal| wal.entries()) {
             let is_pending = matches!(entry.payload, Payload::Config(_)) && self.applied < entry.index.0;
             pending.extend(is_pending.then_some(entry.index.0));
@@ -277,7 +284,8 @@ impl Conversion<'_> {
             ));
         }
         let mut export = Export::of_entries(&self.directory, &entries, stored).await?;
-        let (mut files, mut wal) = (files_of(&export).await?, export.wal_head());
+        let mut files = files_of(&export).await?;
+        let mut wal = export.wal_head();
         let first = export.entries.first().map_or(stored + 1, |entry| entry.index);
         export.hard_state.commit = self.draw("commit", first - 1, self.applied);
         let overwritten = self.draw("overwritten", first, first + export.entries.len() as u64);

@@ -116,7 +116,8 @@ impl Nemesis {
         }
         let key = vec![b'k'; REQUEST_BYTES.1].into();
         let large = pb::RangeRequest { key, serializable: true, ..Default::default() };
-        let (member, condition) = (MemberId(number), Condition::LargeRequest);
+        let member = MemberId(number);
+        let condition = Condition::LargeRequest;
         self.run_log.observe(Observation::Condition { member, condition, holds: true });
         let served = async {
             self.run_log.time().sleep(POLL_INTERVAL).await;
@@ -148,7 +149,8 @@ impl Nemesis {
     /// Leaves large responses unread until another client has read all keys, and then reads them.
     async fn read_late(&self, number: u64, below: Below<'_>) -> Option<String> {
         self.fault_started();
-        let (mut readers, clock) = (Vec::new(), &self.cluster.machine(number).clock);
+        let mut readers = Vec::new();
+        let clock = &self.cluster.machine(number).clock;
         let began = clock.monotonic();
         for _ in 0..SLOW_READERS {
             readers.extend(
@@ -191,7 +193,8 @@ impl Nemesis {
         let mut peer = self.connect(number).await?;
         // With the last window, a response stops in the middle of a message.
         peer.greet(&[(INITIAL_WINDOW_SIZE, [0, 100][below(2) as usize])]).await?;
-        let (all, txn) = (all_keys(), repeated_read(128).encode_to_vec());
+        let all = all_keys();
+        let txn = repeated_read(128).encode_to_vec();
         for stream in (0..UNREAD.1).map(|call| 2 * call + 1) {
             let (path, message) = match below(4) {
                 0 => ("/etcdserverpb.KV/RangeStream", all.encode_to_vec()),
@@ -211,7 +214,8 @@ impl Nemesis {
             peer.send([head, gateway::wire::framed(*protocol, &start, below)]).await?;
             return Some(peer);
         }
-        let (mut peer, prefix) = (self.connect(number).await?, [&[0][..], &REQUEST_BYTES.0.to_be_bytes()].concat());
+        let mut peer = self.connect(number).await?;
+        let prefix = [&[0][..], &REQUEST_BYTES.0.to_be_bytes()].concat();
         peer.greet(&[]).await?;
         peer.send([request(1, "/etcdserverpb.KV/Range", &[]), data(1, 0, &prefix)]).await?;
         Some(peer)

@@ -60,7 +60,8 @@ impl Nemesis {
                 self.hits(id, !links.is_empty());
                 self.disturbed(&self.ends_to_blame(&links));
                 for (from, to) in links {
-                    let (from, to) = (self.cluster.station(from), self.cluster.station(to));
+                    let from = self.cluster.station(from);
+                    let to = self.cluster.station(to);
                     self.cluster.net.break_connection(from, to);
                     if reset.refused {
                         self.cluster.net.refuse_connection(from, to);
@@ -90,7 +91,8 @@ impl Nemesis {
 
     /// Starts faults between members and their clients, and ends them after the step's duration.
     async fn clients(&self, action: &Action, troubles: Vec<ClientFault>, id: &str) {
-        let (members, streams) = (self.members(action.selectors()[0], id, &[]), self.cluster.net.streams());
+        let members = self.members(action.selectors()[0], id, &[]);
+        let streams = self.cluster.net.streams();
         self.fault_started_on(&members);
         let mut begun = Vec::new();
         for number in &members {
@@ -121,7 +123,8 @@ impl Nemesis {
         if self.workload.processes.has_located_clients() {
             return ALL_MEMBERS.to_vec();
         }
-        let (mut left, mut blamed) = (links.to_vec(), Vec::new());
+        let mut left = links.to_vec();
+        let mut blamed = Vec::new();
         loop {
             let degree = |number: &u64| left.iter().filter(|(from, to)| [from, to].contains(&number)).count();
             // A member that cannot reach the leader has an outage, so the leader is the last choice.
@@ -176,7 +179,8 @@ impl Nemesis {
         let rules: Vec<RuleId> = links
             .into_iter()
             .flat_map(|(from, to)| {
-                let (from, to) = (self.cluster.station(from), self.cluster.station(to));
+                let from = self.cluster.station(from);
+                let to = self.cluster.station(to);
                 effects.iter().map(move |effect| Rule { from, to, kinds, effect: effect.clone() })
             })
             .map(|rule| self.cluster.net.add_rule(rule))

@@ -146,7 +146,8 @@ impl RunProbes {
 
     /// Counts the boots in the window that are not the first boot of their machine.
     fn restarts(&self, window: Window) -> usize {
-        let (inner, mut booted) = (self.run_log.lock(), BTreeSet::new());
+        let inner = self.run_log.lock();
+        let mut booted = BTreeSet::new();
         inner.happenings.named("boot").filter(|boot| !booted.insert(boot.node) && window.contains(boot.at)).count()
     }
 
@@ -190,7 +191,8 @@ impl Probes for RunProbes {
     fn value(&self, call: &ProbeCall) -> Result<Value, EvalError> {
         let now = self.run_log.now();
         let window = call.window.unwrap_or(Window { from: Nanos::ZERO, to: self.now() });
-        let (from, to) = (std(window.from), std(window.to).min(now));
+        let from = std(window.from);
+        let to = std(window.to).min(now);
         let known: Option<fn(&Group, Duration) -> bool> = match call.name {
             "errors" => Some(Group::knows_errors_from),
             name if GAPS.contains(&name) && from.is_zero() => None,
@@ -327,7 +329,8 @@ impl Probes for RunProbes {
         if call.name == "watch_stall" && !has_watched() {
             return Some("no watch of these clients was ever created");
         }
-        let (wanted, end) = (call.client()?, call.window.map_or(Nanos::MAX, |window| window.to).min(self.now()));
+        let wanted = call.client()?;
+        let end = call.window.map_or(Nanos::MAX, |window| window.to).min(self.now());
         let mut groups = self.clients.iter().filter(|group| wanted.is_none_or(|wanted| wanted == group.id)).peekable();
         let only_reads = |group: &Client| group.knobs.ops.0.is_empty() && !group.knobs.mix.includes(Mix::WRITING);
         if call.name == "writes" && groups.peek().is_some() && groups.all(only_reads) {

@@ -86,7 +86,8 @@ pub async fn check(disk: &SimDisk) -> Result<(Directory, Report), String> {
 
 /// Returns the highest index of any entry in the WAL, even if that entry was replaced later.
 async fn highest_index(disk: &SimDisk) -> Result<Index, String> {
-    let (mut dump, mut highest) = (Dump::open(disk.mount(), 0).await.map_err(|error| error.to_string())?, Index(0));
+    let mut dump = Dump::open(disk.mount(), 0).await.map_err(|error| error.to_string())?;
+    let mut highest = Index(0);
     while let Some((_, item)) = dump.next_item().await.map_err(|error| error.to_string())? {
         if let Dumped::Entry(entry) = item {
             highest = highest.max(entry.index);
@@ -99,7 +100,8 @@ impl Nemesis {
     pub(super) async fn recover(&self, step: &verb::Recover, id: &str) {
         let side = SideCluster::new(self, id).await;
         let Some(number) = self.members(&step.node, id, &[]).first().copied() else { return };
-        let (machine, copied) = (self.cluster.machine(number), self.run_log.now());
+        let machine = self.cluster.machine(number);
+        let copied = self.run_log.now();
         let is_intact = machine.disk.counters().silent_faults == 0 && !self.run_log.divergence().has_diverged(number);
         let disk = machine.disk.fork("copy", QUICK_DISK);
         let source = machine.observer.with(|seen| Source {
@@ -143,7 +145,8 @@ impl Rehearsal<'_> {
             return Ok(Vec::new());
         }
         require(report.verdict <= Verdict::Harmless, || format!("`check` rejects intact data: {report:?}"))?;
-        let (last, covered) = (original.last().await?, recorded_end(&self.disk));
+        let last = original.last().await?;
+        let covered = recorded_end(&self.disk);
         // A lost write may have replaced a longer run of entries, which are then kept.
         let highest = highest_index(&self.disk).await?.max(last.index);
         let state = original.replay().await?;
@@ -257,8 +260,8 @@ impl Rehearsal<'_> {
 
     /// Starts a member normally from a further copy, and compares the outcome with the verdict of `check`.
     async fn try_start(&self, verdict: Verdict) -> Result<(), String> {
-        let (disk, ignored) =
-            (self.disk.fork("trial", QUICK_DISK), StateAt { index: u64::MAX, found: Mutex::default() });
+        let disk = self.disk.fork("trial", QUICK_DISK);
+        let ignored = StateAt { index: u64::MAX, found: Mutex::default() };
         let started = self.side.start((MACHINE, self.member), self.config(false), &disk, Arc::new(ignored)).await;
         disk.crash(Crash::Kill);
         self.side.kill(self.member);
@@ -322,7 +325,8 @@ impl Rehearsal<'_> {
     async fn force_new_cluster(&self, source: &Source) -> Result<Vec<RestoredData>, String> {
         let (directory, report) = check(&self.disk).await?;
         // Every entry must be applicable even if values are lost. The states cannot be compared then.
-        let (state, last) = (directory.replay().await?, directory.last().await?);
+        let state = directory.replay().await?;
+        let last = directory.last().await?;
         if 0 < report.lost_values || directory.cluster().configuration.voters.is_empty() {
             return Ok(Vec::new());
         }
@@ -351,7 +355,8 @@ impl Rehearsal<'_> {
         if let Some(difference) = found.difference(&Contents::of_state(&state), false) {
             return Err(format!("the new cluster {difference}, unlike the state that the offline tools compute"));
         }
-        let (oldest, newest) = (hash.compact_revision.max(1), committed.min(state.store.revision().0));
+        let oldest = hash.compact_revision.max(1);
+        let newest = committed.min(state.store.revision().0);
         if is_committed && oldest <= newest {
             self.side.read(&connection, oldest, newest).await
         } else {
@@ -361,11 +366,13 @@ impl Rehearsal<'_> {
 
     /// Connects as an application would, requires a single voter, and writes a key.
     async fn use_as_application(&self) -> evenkeel_client::Result<Result<(), String>> {
-        let (url, gone) = (client_url(MACHINE), client_url(MACHINES[1]));
+        let url = client_url(MACHINE);
+        let gone = client_url(MACHINES[1]);
         let client = Client::connect([&url], Some(self.side.client_options(Some(ROOT)))).await?;
         client.add_endpoint(&gone).await?;
         client.sync_endpoints().await?;
-        let (members, endpoints) = (client.member_list().await?, client.endpoints());
+        let members = client.member_list().await?;
+        let endpoints = client.endpoints();
         let is_alone = matches!(members.members(), [only] if only.id() == self.member.0 && !only.is_learner());
         if !is_alone || endpoints != [url] {
             return Ok(Err(format!("the new cluster has the members {members:?} at {endpoints:?}")));

@@ -56,7 +56,8 @@ impl Nemesis {
                 }
             }
         };
-        let (store, is_bumped) = (&source.store, 0 < step.bump_revision);
+        let store = &source.store;
+        let is_bumped = 0 < step.bump_revision;
         let head = Revision(store.revision().0.saturating_add_unsigned(step.bump_revision));
         self.roll_back(&Rollback::Backup {
             index: Index(store.applied().0),

@@ -150,7 +150,8 @@ impl<'a> SideCluster<'a> {
     }
 
     fn reboot(&self, machine: u8) {
-        let (runtime, id) = (Handle::current(), self.node(machine).id());
+        let runtime = Handle::current();
+        let id = self.node(machine).id();
         runtime.kill(id);
         runtime.restart(id);
     }

@@ -400,7 +400,8 @@ impl Nemesis {
     /// Sets the release that a member restarts with during a rolling upgrade or downgrade.
     fn boot(&self, boot: Boot, number: u64, id: &str) {
         let Some((from, to)) = self.cluster.machine(number).rolling() else { return };
-        let (old, new) = (from.min(to), from.max(to));
+        let old = from.min(to);
+        let new = from.max(to);
         let release = match boot {
             Boot::Same => return,
             Boot::Old => old,
@@ -424,8 +425,12 @@ impl Nemesis {
                 self.draws.with(|d| spread.draw(d, &format!("step/{id}/n{number}/{what}"))).to_std()
             };
             let down = draw("down", &restart.down);
-            let (stage, kind, begin, boot) = (Arc::clone(self), restart.kind, after, restart.boot);
-            let (id, build) = (id.to_owned(), restart.build);
+            let stage = Arc::clone(self);
+            let kind = restart.kind;
+            let begin = after;
+            let boot = restart.boot;
+            let id = id.to_owned();
+            let build = restart.build;
             after += draw("stagger", &restart.stagger);
             tasks.push(tokio::spawn(async move {
                 stage.run_log.time().sleep(begin).await;

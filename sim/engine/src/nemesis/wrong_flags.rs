@@ -18,7 +18,8 @@ pub(super) async fn start_with_wrong_flags(
     restored: &SimDisk,
     empty: &SimDisk,
 ) -> Result<(), String> {
-    let (own, other) = (side.config(MACHINES[0]), side.config(MACHINES[1]));
+    let own = side.config(MACHINES[0]);
+    let other = side.config(MACHINES[1]);
     let (expected, config, disk) = match side.below("mistake", 5) {
         0 => ("this data directory is empty", Config { force_new_cluster: true, ..own }, empty),
         1 => ("couldn't find local name", Config { name: "stranger".into(), ..own }, empty),

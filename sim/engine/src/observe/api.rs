@@ -30,7 +30,8 @@ static SCHEMA: LazyLock<Schema> = LazyLock::new(|| {
         types.iter().map(|(file, it)| format!(".{}.{}", file.package(), it.name())).zip(0..).collect();
     let fields = |of: &prost_types::DescriptorProto| {
         let field = |it: &prost_types::FieldDescriptorProto| {
-            let (name, message) = (format!("field {}.{}", of.name(), it.name()), indexes.get(it.type_name()).copied());
+            let name = format!("field {}.{}", of.name(), it.name());
+            let message = indexes.get(it.type_name()).copied();
             (it.number().unsigned_abs(), Field { name, message })
         };
         of.field.iter().map(field).collect()

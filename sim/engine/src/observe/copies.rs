@@ -78,7 +78,8 @@ impl Contents {
     /// Describes a difference between these contents, which were restored from a backup, and the backup's `source`.
     /// `is_bumped` says that the restore has raised the revision and compacted the history.
     pub fn difference(&self, source: &Contents, is_bumped: bool) -> Option<String> {
-        let (ours, theirs) = (self.preserved(!is_bumped), source.preserved(!is_bumped));
+        let ours = self.preserved(!is_bumped);
+        let theirs = source.preserved(!is_bumped);
         let lacks = theirs.difference(&ours).next().map(|item| format!("lacks {item}"));
         let has = ours.difference(&theirs).next().map(|item| format!("has {item}"));
         [lacks, has].into_iter().flatten().reduce(|lacks, has| format!("{lacks}, and {has}"))

@@ -182,7 +182,8 @@ mod tests {
 
     #[test]
     fn responses_are_excused_only_until_the_detection() {
-        let (mut divergence, second) = (diverged(), Duration::from_secs);
+        let mut divergence = diverged();
+        let second = Duration::from_secs;
         assert!(divergence.detected(second(2), 3) && divergence.excuses(second(9)), "n3 is not the wrong member");
         assert!(divergence.detected(second(4), 2));
         assert!(divergence.excuses(second(4)) && !divergence.excuses(second(5)) && divergence.is_unrepaired());

@@ -100,7 +100,8 @@ impl Names {
     pub fn start_over(&self, ids: Vec<u64>, cluster: Option<u64>) {
         let old = std::mem::take(&mut *self.membership());
         let replaced_clusters = old.replaced_clusters.into_iter().chain([old.cluster]).collect();
-        let (numbers, stray) = (old.numbers, old.stray);
+        let numbers = old.numbers;
+        let stray = old.stray;
         *self.membership() = Membership { numbers, stray, cluster, replaced_clusters, ..Membership::default() };
         self.bootstrap(ids);
     }
@@ -318,7 +319,8 @@ mod tests {
 
     #[test]
     fn every_member_that_a_machine_has_had_has_its_own_name() {
-        let (names, n1) = (Names::new(vec![10]), MemberId(1));
+        let names = Names::new(vec![10]);
+        let n1 = MemberId(1);
         assert_eq!([10, 11, 11, 12].map(|id| names.learn(1, id)), [false, true, false, true]);
         assert_eq!([12, 11, 10, 99].map(|id| names.known_as(id)), [n1, n1.former(1), n1.former(2), MemberId(0)]);
     }

@@ -261,7 +261,8 @@ impl RunLog {
     /// Starts the checks over, because the whole cluster is rolled back.
     pub fn roll_back(&self, rollback: &Rollback) {
         self.happened("rolled_back", None);
-        let (mut inner, now) = (self.lock(), self.now());
+        let mut inner = self.lock();
+        let now = self.now();
         let moment = inner.moment(now);
         inner.oracles.roll_back(moment, rollback);
         inner.rolled_back = Some(now);
@@ -313,8 +314,10 @@ impl RunLog {
         {
             inner.broken = true;
             let related: Vec<String> = violation.related.iter().map(ToString::to_string).collect();
-            let (oracle, at) = (violation.oracle, violation.at.nanos);
-            let (message, in_drill) = (&violation.message, inner.failed_in_drill);
+            let oracle = violation.oracle;
+            let at = violation.at.nanos;
+            let message = &violation.message;
+            let in_drill = inner.failed_in_drill;
             self.violated(oracle, || json!({"at_ns": at, "message": message, "related": related, IN_DRILL: in_drill}));
         }
     }
@@ -467,7 +470,8 @@ impl RunLog {
 
     /// Records that a client sends a request, and returns the operation's ID.
     pub fn call(&self, group: usize, client: ClientId, member: MemberId, request: &Request) -> OpId {
-        let (now, op) = (self.now(), self.next_op());
+        let now = self.now();
+        let op = self.next_op();
         let mut inner = self.lock();
         let what = ops_text::asked(request);
         let fields = [
@@ -512,7 +516,8 @@ impl RunLog {
             && inner.tells_branches
         {
             let branch = if reply.succeeded { "then" } else { "else" };
-            let (at, branch) = (Nanos::from(now), evenkeel_scenario::Value::text(branch));
+            let at = Nanos::from(now);
+            let branch = evenkeel_scenario::Value::text(branch);
             let fields = [("branch".to_owned(), branch)].into();
             let name = TXN.to_owned();
             inner.happenings.push(Event { name, at, until: Some(at), node: None, step: None, fields });

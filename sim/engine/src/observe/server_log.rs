@@ -105,7 +105,8 @@ impl Subscriber for ServerLog {
         if span.metadata().name() != "node" {
             return span.parent().cloned().unwrap_or(Id::from_u64(UNKNOWN));
         }
-        let (mut fields, mut machines) = (Fields::default(), self.machines.lock().expect("one thread"));
+        let mut fields = Fields::default();
+        let mut machines = self.machines.lock().expect("one thread");
         span.record(&mut fields);
         machines.push(fields.name);
         Id::from_u64(machines.len() as u64)
@@ -120,10 +121,12 @@ impl Subscriber for ServerLog {
     }
 
     fn event(&self, event: &Event<'_>) {
-        let (mut fields, place) = (Fields::default(), self.current.load(Ordering::Relaxed) - 1);
+        let mut fields = Fields::default();
+        let place = self.current.load(Ordering::Relaxed) - 1;
         event.record(&mut fields);
         let machine = self.machines.lock().expect("one thread").get(place as usize).cloned();
-        let (level, text) = (*event.metadata().level(), fields.message + &fields.others);
+        let level = *event.metadata().level();
+        let text = fields.message + &fields.others;
         self.run_log.aside(LOG, || json!({"machine": machine, "level": level.as_str(), "text": text}));
         let number = machine.as_ref().and_then(|name| name.strip_prefix('n')?.parse().ok());
         if machine.as_ref().is_some_and(|name| name.starts_with(SIDE_MACHINE)) {

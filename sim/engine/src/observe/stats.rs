@@ -373,8 +373,10 @@ impl Stats {
     }
 
     pub(crate) fn called(&mut self, group: usize, op: OpId, now: Duration, request: &Request) {
-        let (read, wrote) = (matches!(request, Request::Range(_)), request.may_write());
-        let (local, is_revocation) = (request.is_serializable(), matches!(request, Request::LeaseRevoke { .. }));
+        let read = matches!(request, Request::Range(_));
+        let wrote = request.may_write();
+        let local = request.is_serializable();
+        let is_revocation = matches!(request, Request::LeaseRevoke { .. });
         self.open.insert(
             op,
             (group, Ack { at: now, latency: Duration::ZERO, read, wrote, changed: wrote, local, is_revocation }),
@@ -469,7 +471,8 @@ mod tests {
 
     #[test]
     fn a_request_that_was_sent_before_authentication_does_not_show_a_permission() {
-        let (mut stats, second) = (Stats::new(1), Duration::from_secs);
+        let mut stats = Stats::new(1);
+        let second = Duration::from_secs;
         stats.begin_user_setup();
         stats.finish_user_setup(second(2));
         let since = stats.authenticated_from(second(9), second(9));
@@ -486,7 +489,8 @@ mod tests {
 
     #[test]
     fn a_transaction_changed_what_its_branch_did() {
-        let (mut stats, second) = (Stats::new(1), Duration::from_secs);
+        let mut stats = Stats::new(1);
+        let second = Duration::from_secs;
         let txn = Txn { success: vec![TxnOp::Put(Put::default())], ..Txn::default() };
         let deleted = |deleted| TxnOpReply::DeleteRange(DeleteReply { deleted, ..DeleteReply::default() });
         for (op, replies) in (1..).zip([
@@ -506,19 +510,23 @@ mod tests {
 
     #[test]
     fn a_denied_request_does_not_count_as_served() {
-        let (second, mut stats) = (Duration::from_secs, Stats::new(1));
+        let second = Duration::from_secs;
+        let mut stats = Stats::new(1);
         stats.groups[0].asks = vec![QuorumRequest::Read, QuorumRequest::Put];
         for (op, request) in (1..).zip([Request::Range(Range::default()), Request::Put(Put::default())]) {
             stats.called(0, OpId(op), second(op), &request);
             stats.returned(OpId(op), second(op), &Outcome::DefinitelyNot(Rejection::Denied));
-            let (group, from, to) = (stats.group(0), second(0), second(9));
+            let group = stats.group(0);
+            let from = second(0);
+            let to = second(9);
             assert_eq!((group.unserved(from, to), group.is_served(from, to)), (Some(QuorumRequest::Read), false));
         }
     }
 
     #[test]
     fn who_asks_for_nothing_is_served() {
-        let (second, mut stats) = (Duration::from_secs, Stats::new(1));
+        let second = Duration::from_secs;
+        let mut stats = Stats::new(1);
         assert!(!stats.group(0).is_served(second(6), second(60)));
         stats.will_stop(0, second(5));
         assert!(stats.group(0).is_served(second(6), second(60)));
@@ -566,12 +574,15 @@ mod tests {
     #[test]
     fn what_one_member_answers_alone_heals_nobody() {
         let read = |serializable| Request::Range(Range { serializable, ..Range::of(KeyRange::one("k")) });
-        let (put, alone, together) = (Request::Put(Put::default()), read(true), read(false));
+        let put = Request::Put(Put::default());
+        let alone = read(true);
+        let together = read(false);
         let served = |requests: &[&Request], asks: Vec<QuorumRequest>| {
             let mut stats = Stats::new(1);
             stats.will_ask(0, asks);
             for (second, request) in (1..).zip(requests) {
-                let (op, at) = (OpId(second), Duration::from_secs(second));
+                let op = OpId(second);
+                let at = Duration::from_secs(second);
                 let body = match request {
                     Request::Put(_) => Body::Put(PutReply::default()),
                     _ => Body::Range(RangeReply::default()),

@@ -169,7 +169,8 @@ impl StatusReporter {
         if before.leader.is_none() && standing.leader.is_some() {
             self.change(|seen| seen.found_leader = now);
         }
-        let (led, leads) = (before.role == Role::Leader, standing.role == Role::Leader);
+        let led = before.role == Role::Leader;
+        let leads = standing.role == Role::Leader;
         if led && (!leads || before.term != standing.term) {
             self.run_log.observe(Observation::SteppedDown { member });
             self.change(|seen| seen.stepped_down = Some(now));

@@ -54,7 +54,8 @@ mod tests {
 
     #[test]
     fn a_window_counts_only_its_own_increments() {
-        let (mut timeline, second) = (Timeline::default(), Duration::from_secs);
+        let mut timeline = Timeline::default();
+        let second = Duration::from_secs;
         for (at, count) in [(1, 1), (2, 10), (3, 100), (4, 1000)] {
             timeline.add(second(at), count);
         }
@@ -65,8 +66,10 @@ mod tests {
 
     #[test]
     fn a_window_that_splits_the_merged_increments_is_not_exact() {
-        let (mut timeline, second) = (Timeline::default(), Duration::from_secs);
-        let (last, merged) = (INCREMENTS_KEPT as u64, INCREMENTS_KEPT as u64 / 4);
+        let mut timeline = Timeline::default();
+        let second = Duration::from_secs;
+        let last = INCREMENTS_KEPT as u64;
+        let merged = INCREMENTS_KEPT as u64 / 4;
         (0..=last).for_each(|at| timeline.add(second(at), 1));
         for (from, to, is_exact) in [(0, last, true), (merged + 1, last, true), (merged, last, false), (0, 1, false)] {
             assert_eq!(timeline.is_exact(second(from), second(to)), is_exact, "{from}..{to}");

@@ -55,7 +55,8 @@ fn rows(reply: &RangeReply) -> String {
 /// Formats watch events.
 pub fn events(events: &[Event]) -> String {
     list(events, |event| {
-        let (key, at) = (bytes(&event.kv.key), event.kv.modified);
+        let key = bytes(&event.kv.key);
+        let at = event.kv.modified;
         if event.deleted {
             format!("{key} deleted ({at})")
         } else {

@@ -34,7 +34,8 @@ pub fn report(run_log: &RunLog, names: &Names, event: &NetEvent<'_>) {
         }
         NetEvent::Troubled { id, rule } => {
             return run_log.aside("trouble", || {
-                let (from, to) = (names.number(rule.from.0), names.number(rule.to.0));
+                let from = names.number(rule.from.0);
+                let to = names.number(rule.to.0);
                 let kinds: Vec<&str> = rule.kinds.names().collect();
                 json!({"id": id.0, "what": rule.effect.name(), "from": from, "to": to, "kinds": kinds})
             });

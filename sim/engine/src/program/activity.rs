@@ -79,7 +79,8 @@ impl State {
                 continues: (continues, is_of_each),
             }
         };
-        let (length_ms, has_exited) = (self.step_time_ms(self.history.end), self.has_finished(spec));
+        let length_ms = self.step_time_ms(self.history.end);
+        let has_exited = self.has_finished(spec);
         Baseline { length_ms, has_exited, work: calls(self).into_iter().map(work).collect() }
     }
 
@@ -121,7 +122,8 @@ impl State {
         }
         let mut stalled = Vec::new();
         for work in tested().filter(|work| work.continues.0) {
-            let (calls, count) = (of(work), self.instances_of(work.program).count());
+            let calls = of(work);
+            let count = self.instances_of(work.program).count();
             let (quiet, share) = match work.continues.1 {
                 true => (
                     running(work.program)
@@ -149,8 +151,9 @@ impl State {
     }
 
     fn stall(&self, instance: usize, prefix: &str, problem: &str) -> Finding {
-        let (name, process, history) =
-            (&self.instances[instance].name, self.instances[instance].process, &self.history);
+        let name = &self.instances[instance].name;
+        let process = self.instances[instance].process;
+        let history = &self.history;
         let mut own = history.calls.iter().rev().filter(|call| call.process == process);
         let is_old = |call: &Call| ms(call.sent.nanos) + QUIET.0 <= ms(history.end);
         let cause = match own.find(|call| call.error.is_some() || call.ended.is_none() && is_old(call)) {

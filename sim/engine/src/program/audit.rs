@@ -42,7 +42,8 @@ impl Programs {
     /// Starts to watch and to probe every machine.
     pub fn start_audit(self: &Arc<Self>) {
         for number in self.cluster.machines().iter().map(|machine| machine.number) {
-            let (programs, channel) = (Arc::clone(self), self.channel(number));
+            let programs = Arc::clone(self);
+            let channel = self.channel(number);
             self.cluster.spawn(Arc::clone(self).record_changes(channel.clone()));
             self.cluster.spawn(async move {
                 loop {
@@ -56,7 +57,9 @@ impl Programs {
 
     /// Returns whether a majority of the voters, or each of them if `all` is set, has just served a linearizable read.
     pub fn is_available(&self, all: bool) -> bool {
-        let (state, voters, now) = (self.state(), self.cluster.names().voters(), self.run_log.now());
+        let state = self.state();
+        let voters = self.cluster.names().voters();
+        let now = self.run_log.now();
         let serves = |number: &&u64| state.served.get(number).is_some_and(|at| now <= *at + PROBE_INTERVAL + TIMEOUT);
         let serving = voters.iter().filter(serves).count();
         if all { serving == voters.len() } else { voters.len() < 2 * serving }
@@ -83,12 +86,14 @@ impl Programs {
             };
             if let Ok((_watcher, mut responses)) = channel.watch(create).await {
                 while let Some(Ok(response)) = responses.next().await {
-                    let (mut state, bytes) = (self.state(), response.encoded_len());
+                    let mut state = self.state();
+                    let bytes = response.encoded_len();
                     if 0 < response.compact_revision
                         && let Some((since, Some(bump))) = state.restoring
                     {
                         // A restore compacts the history at its bumped revision.
-                        let (head, outage) = (response.compact_revision, since.as_nanos() as u64..self.moment().nanos);
+                        let head = response.compact_revision;
+                        let outage = since.as_nanos() as u64..self.moment().nanos;
                         let backup = Revision(head - bump as i64);
                         if (Revision::FIRST..=state.history.store.model().head()).contains(&backup) {
                             state.history.store.restore(outage, backup, Revision(head));
@@ -112,7 +117,8 @@ impl Programs {
 
     /// Waits until the history has every revision that the program can have seen.
     pub async fn catch_up(&self) {
-        let (give_up, mut goal) = (self.run_log.now() + CATCH_UP_MAX, None);
+        let give_up = self.run_log.now() + CATCH_UP_MAX;
+        let mut goal = None;
         while self.state().obstacle.is_none() && goal.is_none_or(|goal| self.head() < goal) {
             if give_up < self.run_log.now() {
                 return self.give_up(match goal {
@@ -141,7 +147,10 @@ impl Programs {
 
     /// Starts the checks of the members over. They follow no keys in a run with a program.
     pub fn forget_members(&self) {
-        let (index, revision, compacted, leases) = (Index(0), Revision::FIRST, Revision(0), Vec::new());
+        let index = Index(0);
+        let revision = Revision::FIRST;
+        let compacted = Revision(0);
+        let leases = Vec::new();
         self.run_log.lock().oracles.expect_rollback();
         self.run_log.roll_back(&Rollback::Backup { index, revision, head: revision, compacted, leases });
     }
@@ -162,7 +171,8 @@ impl Programs {
 
     /// Revokes a lease through the first member that can, and returns whether the lease has ended.
     pub(super) async fn revoke(&self, lease: LeaseId) -> bool {
-        let (call, request) = (Call::write("/etcdserverpb.Lease/LeaseRevoke"), pb::LeaseRevokeRequest { id: lease.0 });
+        let call = Call::write("/etcdserverpb.Lease/LeaseRevoke");
+        let request = pb::LeaseRevokeRequest { id: lease.0 };
         for number in self.cluster.leader().into_iter().chain(self.cluster.numbers()) {
             let outcome = self.channel(number).unary::<pb::LeaseRevokeResponse>(&call, &request).await;
             if outcome.err().is_none_or(|error| error.status().code() == tonic::Code::NotFound) {

@@ -62,7 +62,8 @@ pub(super) fn is_write(operation: &Operation) -> bool {
 /// Decodes a successful response from its messages. Only `RangeStream` has more than one.
 pub(super) fn response(method: &str, messages: &[Bytes]) -> Option<Response> {
     let message = messages.first()?.clone();
-    let (mut body, mut lock_key) = (None, None);
+    let mut body = None;
+    let mut lock_key = None;
     let mut with = |header: Option<pb::ResponseHeader>, decoded| {
         body = Some(decoded);
         header

@@ -104,7 +104,8 @@ fn granted(state: &State) -> impl Iterator<Item = (usize, LeaseId)> {
 impl Programs {
     pub(super) fn orders(&self, instance: usize, connection: u64) -> Orders {
         let state = &mut *self.state();
-        let (faults, watches) = (&mut state.faults, &state.history.watches);
+        let faults = &mut state.faults;
+        let watches = &state.history.watches;
         let is_cut =
             |way: Way| faults.cuts.values().any(|cut| *cut == (instance, way) || *cut == (instance, Way::Both));
         Orders {
@@ -310,7 +311,8 @@ impl Programs {
         compact: impl Future<Output = bool>,
     ) -> Option<()> {
         let open = || {
-            let (state, old) = (self.state(), self.run_log.now().saturating_sub(WATCH_AGE_MIN).as_nanos() as u64);
+            let state = self.state();
+            let old = self.run_log.now().saturating_sub(WATCH_AGE_MIN).as_nanos() as u64;
             let watches = state.history.watches.iter().enumerate().filter(|(_, watch)| {
                 watch.created.is_some()
                     && watch.end.is_none()
@@ -341,8 +343,10 @@ impl Programs {
     /// Cuts off, pauses or restarts one running instance.
     async fn disturb_instance(self: &Arc<Self>, action: &Action, name: Option<&Name>, step: &str) -> Option<()> {
         let running = || self.spec.select(name).into_iter().filter(|it| self.state().is_running(*it)).collect();
-        let (instance, time) = (self.pick(step, running).await?, self.run_log.time());
-        let (id, hold) = (self.change(Faults::next_id), action.hold().map(|hold| hold.to_std()));
+        let instance = self.pick(step, running).await?;
+        let time = self.run_log.time();
+        let id = self.change(Faults::next_id);
+        let hold = action.hold().map(|hold| hold.to_std());
         let lasts = hold.map(|hold| format!(" for {:.1} s", hold.as_secs_f64())).unwrap_or_default();
         match action {
             Action::CutInstance(cut) => {

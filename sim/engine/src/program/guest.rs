@@ -157,7 +157,8 @@ struct Driver {
 
 impl Driver {
     async fn run(mut self) {
-        let (time, instances) = (self.programs.run_log.time().clone(), self.programs.spec.instances().count());
+        let time = self.programs.run_log.time().clone();
+        let instances = self.programs.spec.instances().count();
         while !self.programs.state().is_closed {
             for instance in 0..instances {
                 let Err(error) = self.turn(instance, time.now()) else { continue };

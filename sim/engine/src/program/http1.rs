@@ -48,7 +48,8 @@ impl Reader {
         };
         // An interim response, such as `100 Continue`, is followed by another head.
         let is_interim = self.next == Next::Head && matches!(content, Content::Other);
-        let (stream, is_last) = (StreamId(self.stream), next == Next::Head && !is_interim);
+        let stream = StreamId(self.stream);
+        let is_last = next == Next::Head && !is_interim;
         (self.next, self.stream) = (next, self.stream.wrapping_add(is_last.into()));
         Ok(Some(Unit { bytes: input.split_to(len).freeze(), stream, content, is_last, refund: Bytes::new() }))
     }
@@ -118,8 +119,10 @@ mod tests {
                     HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n1\r\nc\r\n2\r\nde\r\n0\r\nA: b\r\n\r\n\
                     HTTP/1.0 200 OK\r\n\r\nrest";
         for size in 1..=text.len() {
-            let (mut reader, mut input, mut forwarded, mut bodies) =
-                (Reader::pair().1, BytesMut::new(), vec![], vec![]);
+            let mut reader = Reader::pair().1;
+            let mut input = BytesMut::new();
+            let mut forwarded = vec![];
+            let mut bodies = vec![];
             for part in text.as_bytes().chunks(size) {
                 input.extend_from_slice(part);
                 while let Some(unit) = reader.next_unit(&mut input).unwrap() {

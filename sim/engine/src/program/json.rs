@@ -99,7 +99,8 @@ impl Body {
             return Ok(Some(Err(Status::new(code, error["message"].as_str().unwrap_or_default()))));
         }
         let Some(descriptor) = self.descriptor.clone() else { return Ok(Some(Ok(Bytes::new()))) };
-        let (value, options) = (value.get_mut("result").map(Value::take).unwrap_or(value), DeserializeOptions::new());
+        let value = value.get_mut("result").map(Value::take).unwrap_or(value);
+        let options = DeserializeOptions::new();
         let message = DynamicMessage::deserialize_with_options(descriptor, value, &options.deny_unknown_fields(false));
         Ok(Some(Ok(message.ok().map(|it| it.encode_to_vec().into()).or(unreadable).ok_or(Opaque)?)))
     }

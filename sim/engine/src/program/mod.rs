@@ -205,7 +205,8 @@ impl Programs {
         if state.is_closed {
             return;
         }
-        let (process, name) = (state.owners.len(), state.instances[instance].name.clone());
+        let process = state.owners.len();
+        let name = state.instances[instance].name.clone();
         state.history.processes.push(Process { instance: name, ..Process::default() });
         state.owners.push(instance);
         (state.instances[instance].process, state.instances[instance].has_finished) = (process, false);
@@ -235,7 +236,8 @@ impl Programs {
         if state.is_closed || !state.is_running(instance) {
             return;
         }
-        let (process, restarts) = (state.instances[instance].process, self.spec.restarts && failure.is_some());
+        let process = state.instances[instance].process;
+        let restarts = self.spec.restarts && failure.is_some();
         state.history.processes[process].ended = Some(self.run_log.now().as_nanos() as u64);
         state.history.processes[process].failure = failure.clone().filter(|_| !restarts);
         state.instances[instance].has_finished = !restarts;
@@ -253,7 +255,8 @@ impl Programs {
 
     /// Records an assertion of an instance.
     fn stated(&self, instance: usize, line: &[u8]) {
-        let (at, mut state) = (self.moment(), self.state());
+        let at = self.moment();
+        let mut state = self.state();
         if state.is_closed || line.trim_ascii().is_empty() || !state.admits(line.len()) {
             return;
         }

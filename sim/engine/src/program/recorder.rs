@@ -75,8 +75,12 @@ impl Recorder {
     }
 
     fn call(&self, operation: Operation) -> (usize, Treatment) {
-        let (run_log, sent, kind) = (&self.programs.run_log, self.programs.moment(), decode::kind(&operation));
-        let (op, text, is_write) = (run_log.next_op(), operation.to_string(), decode::is_write(&operation));
+        let run_log = &self.programs.run_log;
+        let sent = self.programs.moment();
+        let kind = decode::kind(&operation);
+        let op = run_log.next_op();
+        let text = operation.to_string();
+        let is_write = decode::is_write(&operation);
         let Recorder { process, connection, member, .. } = *self;
         let (response, ended, error, is_rejected, delay) = Default::default();
         let mut call =
@@ -101,7 +105,8 @@ impl Recorder {
     }
 
     pub fn returned(&self, index: usize, response: Option<Response>, error: Option<String>, is_rejected: bool) {
-        let (now, mut state) = (self.programs.moment(), self.programs.state());
+        let now = self.programs.moment();
+        let mut state = self.programs.state();
         if state.is_closed {
             return;
         }
@@ -132,7 +137,8 @@ impl Recorder {
     }
 
     fn watch(&self, request: WatchRequest, requires_leader: bool) -> (usize, Treatment) {
-        let (index, text) = (self.programs.state().history.watches.len(), ops_text::watched(&request));
+        let index = self.programs.state().history.watches.len();
+        let text = ops_text::watched(&request);
         let fields = [
             ("watch", Value::U64(index as u64 + 1)),
             ("client", Value::U64(self.instance as u64 + 1)),
@@ -149,7 +155,10 @@ impl Recorder {
         let treatment = self.programs.treatment(&target, &format!("`{text}`"));
         let (Recorder { process, connection, member, .. }, sent) = (self, self.programs.moment());
         let (created, events, progress, end) = Default::default();
-        let (process, connection, member, delay) = (*process, *connection, *member, treatment.delay.as_nanos() as u64);
+        let process = *process;
+        let connection = *connection;
+        let member = *member;
+        let delay = treatment.delay.as_nanos() as u64;
         let watch = Watch {
             process,
             connection,
@@ -168,7 +177,8 @@ impl Recorder {
     }
 
     pub fn watched(&self, stream: &mut Stream, response: pb::WatchResponse) {
-        let (id, revision) = (response.watch_id, Revision(response.header.unwrap_or_default().revision));
+        let id = response.watch_id;
+        let revision = Revision(response.header.unwrap_or_default().revision);
         let created = if response.created { stream.pending.pop_front().map(|pending| pending.index) } else { None };
         if response.canceled || response.compact_revision != 0 {
             let end = match response.compact_revision {
@@ -213,7 +223,8 @@ impl Recorder {
     }
 
     pub fn end_watch(&self, index: usize, end: WatchEnd) {
-        let (now, mut state) = (self.programs.moment(), self.programs.state());
+        let now = self.programs.moment();
+        let mut state = self.programs.state();
         if state.is_closed {
             return;
         }

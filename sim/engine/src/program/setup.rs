@@ -19,7 +19,8 @@ const NOTICE_INTERVAL: Duration = Duration::from_secs(15);
 impl Programs {
     /// Runs a command whose connections meet no fault and are not recorded.
     async fn shell(&self, name: &str, line: &str) -> Result<(), String> {
-        let (cluster, mut command) = (&self.cluster, Command::new("sh"));
+        let cluster = &self.cluster;
+        let mut command = Command::new("sh");
         let endpoints = Vec::from_iter(cluster.numbers().map(|number| cluster.plain_url(number))).join(",");
         let variables =
             [("ETCD_ENDPOINTS", endpoints), ("EVENKEEL_RUN_DIR", self.run_directory().display().to_string())];

@@ -69,7 +69,8 @@ impl Programs {
         self.host.read_assertions(self);
         let mut state = self.state();
         state.end(self.run_log.now(), Some(healthy_for));
-        let (found, history) = (self.findings(&state).0, &state.history);
+        let found = self.findings(&state).0;
+        let history = &state.history;
         let open =
             Vec::from_iter(found.failures.iter().chain(&found.warnings).filter(|it| it.may_end_with_lease(history)));
         if open.is_empty() || found.failures.iter().any(|it| it.at < history.end) {
@@ -92,7 +93,8 @@ impl Programs {
     /// Returns whether a first run must continue, because the program may still be starting.
     pub fn is_unexplored(&self) -> bool {
         let state = self.state();
-        let (now, groups) = (state.step_time_ms(self.run_log.now().as_nanos() as u64), self.groups(&state, 1));
+        let now = state.step_time_ms(self.run_log.now().as_nanos() as u64);
+        let groups = self.groups(&state, 1);
         let is_idle = groups
             .iter()
             .all(|it| it.kind == CallKind::Get.name() && it.sent_ms.1 < it.sent_ms.0 + 1_000 && it.count < 10);
@@ -104,7 +106,8 @@ impl Programs {
     /// Returns the first failure, if any, and the summary of the run.
     pub fn check(&self) -> (Option<Finding>, ProgramSummary) {
         let state = self.state();
-        let (history, (report, needs_baseline_ms)) = (&state.history, self.findings(&state));
+        let history = &state.history;
+        let (report, needs_baseline_ms) = self.findings(&state);
         let all =
             report.warnings.iter().map(|it| (it, self.spec.is_strict)).chain(report.notes.iter().map(|it| (it, false)));
         let mut warnings =
@@ -180,8 +183,9 @@ impl Programs {
             if kind == CallKind::Other || program.is_background || is_early && self.spec.ready.is_some() {
                 continue;
             }
-            let (program, prefix, at) =
-                (program.name.clone(), stable_prefix(keys.as_ref(), segments), state.step_time_ms(sent.nanos));
+            let program = program.name.clone();
+            let prefix = stable_prefix(keys.as_ref(), segments);
+            let at = state.step_time_ms(sent.nanos);
             let new = CallGroup {
                 program: program.clone(),
                 kind: kind.name().to_owned(),

@@ -167,9 +167,14 @@ impl Programs {
             is_broken: false,
         };
         let (mut from_program, mut to_program) = tokio::io::split(program);
-        let (mut dial, mut from_member, mut to_member) = (self.cluster.dial(member), None, None);
-        let (mut requests, mut responses) = (BytesMut::new(), BytesMut::new());
-        let (mut changed, mut is_open, mut needs_flush) = (self.changed.subscribe(), true, false);
+        let mut dial = self.cluster.dial(member);
+        let mut from_member = None;
+        let mut to_member = None;
+        let mut requests = BytesMut::new();
+        let mut responses = BytesMut::new();
+        let mut changed = self.changed.subscribe();
+        let mut is_open = true;
+        let mut needs_flush = false;
         loop {
             let orders = self.orders(instance, connection);
             if orders.breaks {
@@ -192,7 +197,8 @@ impl Programs {
                 tap.responses.clear();
             }
             let (due, next) = tap.requests.front().cloned().unwrap_or((tap.not_before, Bytes::new()));
-            let (is_early, has_responses) = (time.now() < due, is_open && (needs_flush || !tap.responses.is_empty()));
+            let is_early = time.now() < due;
+            let has_responses = is_open && (needs_flush || !tap.responses.is_empty());
             let may_send = !is_early && !orders.cuts_requests && !tap.is_broken;
             if tap.is_broken && !has_responses && !orders.cuts_responses || !is_open && next.is_empty() && may_send {
                 return tap.calls.end_all("the connection broke", false);

@@ -144,7 +144,8 @@ pub async fn run(
         None => run.close().await.filter(|broken| run.is_checked(&broken.what)),
     };
     let cluster = Arc::clone(&run.cluster);
-    let (audit, run_log) = (run.audit.clone(), run.run_log.clone());
+    let audit = run.audit.clone();
+    let run_log = run.run_log.clone();
     let mut ended = run.end(broken, metrics);
     if ended.broken.is_none() {
         ended.broken = audit.find_leak().await;
@@ -290,7 +291,8 @@ impl Run {
         let mut next_client = 1;
         for (index, group) in self.resolved.clients.iter().enumerate() {
             let group = Arc::new(group.clone());
-            let (ops, leases) = (&group.knobs.ops.0, scripted::Leases::default());
+            let ops = &group.knobs.ops.0;
+            let leases = scripted::Leases::default();
             for (place, op) in (0..).zip(ops) {
                 let client = Client::new(Arc::clone(&self.shared), Arc::clone(&group), index, next_client, place);
                 next_client += 1;
@@ -310,7 +312,8 @@ impl Run {
         {
             let group = Arc::new(group.clone());
             for number in self.cluster.numbers().take(AUDITS_MAX) {
-                let (shared, place) = (Arc::clone(&self.shared), group.knobs.count);
+                let shared = Arc::clone(&self.shared);
+                let place = group.knobs.count;
                 let client = Client::new(shared, Arc::clone(&group), 0, next_client, place);
                 next_client += 1;
                 self.spawn(0, watcher::audit(client, MemberId(number)));
@@ -546,7 +549,8 @@ impl Run {
     /// tested.
     fn stepped(&self, broke_off: bool) -> Vec<(String, monitor::Outcome)> {
         let outcome = |step: &Step| {
-            let (is_early, inner) = (self.precedes_its_clients(step), self.run_log.lock());
+            let is_early = self.precedes_its_clients(step);
+            let inner = self.run_log.lock();
             let mut own = inner.happenings.named(STEP_EVENT).filter(|event| event.step.as_ref() == Some(&step.id));
             let results = |name| inner.happenings.named(name).filter(|event| event.step.as_ref() == Some(&step.id));
             let rejection = results("refused").next().filter(|_| results("done").next().is_none());
@@ -591,7 +595,8 @@ impl Run {
 
     /// Returns, for each client group that has a `start`, whether it began in time to meet a fault.
     fn late_starts(&self) -> Vec<(String, monitor::Outcome)> {
-        let (ended, healed) = (self.loaded.unwrap_or_else(|| self.run_log.now()), self.run_log.lock().healed());
+        let ended = self.loaded.unwrap_or_else(|| self.run_log.now());
+        let healed = self.run_log.lock().healed();
         let outcome = |start: Duration| match healed.filter(|healed| *healed < start.min(ended)) {
             Some(_) => monitor::Outcome::Untested("all faults had ended before its `start`".to_owned()),
             None if ended <= start => monitor::Outcome::Untested("the workload ended before its `start`".to_owned()),

@@ -74,7 +74,8 @@ pub fn fit(mut resolved: Resolved, env: &ProcessEnv, programs: Option<&Spec>) ->
     missing.verbs = all.iter().map(|step| step.action.verb()).filter(|verb| !played.contains(verb)).collect();
 
     // Skipped settings also change the scenario.
-    let (whole, exact) = (missing.steps.is_empty(), skipped.is_empty());
+    let whole = missing.steps.is_empty();
+    let exact = skipped.is_empty();
     for default in resolved.default_expects() {
         let reason = default.expressions().into_iter().find_map(|expr| missing.of(expr));
         if let Some(why) = reason {

@@ -33,7 +33,9 @@ struct Change {
 
 /// Returns the leader changes of a run.
 fn changes(happenings: &[Event]) -> Vec<Change> {
-    let (mut leader, mut loss, mut paused) = (None, None::<(Loss, Nanos)>, None);
+    let mut leader = None;
+    let mut loss = None::<(Loss, Nanos)>;
+    let mut paused = None;
     let mut changes = Vec::new();
     for event in happenings {
         let of_leader = leader.is_some() && event.node == leader;
@@ -203,7 +205,8 @@ mod tests {
 
     #[test]
     fn a_group_that_cannot_write_is_not_hidden_by_one_that_can() {
-        let (mut stats, ms) = (Stats::new(2), Duration::from_millis);
+        let mut stats = Stats::new(2);
+        let ms = Duration::from_millis;
         let ok = Outcome::Ok(Header::default(), Body::Put(PutReply::default()));
         let timeout = Outcome::Unknown(UnknownReason::Timeout);
         // The first call fails during the startup. Group `a` stops writing at 1.5 s.

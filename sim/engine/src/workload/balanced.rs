@@ -86,11 +86,14 @@ impl Client {
 
     /// Runs a watch through the client library until the time `until`.
     pub(super) async fn watch_anywhere(&self, request: WatchRequest, until: Duration) {
-        let (run_log, mut finish) = (&self.shared.run_log, self.shared.finish.clone());
+        let run_log = &self.shared.run_log;
+        let mut finish = self.shared.finish.clone();
         let watch = WatchKey(1 + self.shared.watches.fetch_add(1, Ordering::Relaxed));
-        let (create, stream) = (convert::watch(&request), StreamId(watch.0));
+        let create = convert::watch(&request);
+        let stream = StreamId(watch.0);
         run_log.aside("watching", || json!({"watch": watch.0, "client": self.id.0}));
-        let ((connection, login), opened) = (self.credentials(MemberId::ANY), run_log.now());
+        let (connection, login) = self.credentials(MemberId::ANY);
+        let opened = run_log.now();
         self.watch_opened(watch, MemberId::ANY, &request, login.clone());
         run_log.observe(Observation::WatchOpen { watch, stream, member: MemberId::ANY, request, resumes: None });
         self.watched(watch, true);

@@ -222,7 +222,8 @@ impl Client {
 
     /// Makes the pause of a slow reader after a response. The pauses end with the load, so that the watch can catch up.
     pub(super) async fn pause_reading(&self, stream: StreamId) {
-        let (run_log, pause) = (&self.shared.run_log, self.at("watch-pause", &self.group.knobs.watch_pause).to_std());
+        let run_log = &self.shared.run_log;
+        let pause = self.at("watch-pause", &self.group.knobs.watch_pause).to_std();
         if pause.is_zero() || self.stopped() {
             return run_log.time().sleep(Duration::ZERO).await;
         }
@@ -288,7 +289,8 @@ impl Client {
         let has_range_stream = shared.has_range_stream && self.group.knobs.gateway.is_none();
         let is_rare = self.is_rare() && (has_range_stream || !matches!(request, Request::Range(_)));
         let (connection, login) = self.connection(op, member, &request);
-        let (connection, timeout) = (connection.with_rare_options(is_rare), self.group.knobs.timeout.to_std());
+        let connection = connection.with_rare_options(is_rare);
+        let timeout = self.group.knobs.timeout.to_std();
         let (outcome, is_wrong_password) =
             connection.try_call(&request, timeout, &|header| shared.names.responder(header)).await;
         if is_wrong_password {
@@ -532,7 +534,8 @@ impl Client {
     }
 
     fn txn(&self) -> Txn {
-        let (a, b) = (self.key(), self.key());
+        let a = self.key();
+        let b = self.key();
         let mut success = vec![TxnOp::Put(Put { key: a.clone(), value: self.value(), ..Put::default() })];
         if a != b {
             success.push(TxnOp::Put(Put { key: b.clone(), value: self.value(), ..Put::default() }));

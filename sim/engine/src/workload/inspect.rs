@@ -29,7 +29,8 @@ impl Client {
     pub(super) async fn inspect(self) {
         let present = self.shared.names.present();
         let member = MemberId(present[self.below("inspect", present.len() as u64) as usize]);
-        let (connection, sent) = (self.pinned(member), self.shared.run_log.now());
+        let connection = self.pinned(member);
+        let sent = self.shared.run_log.now();
         let is_user = self.group.knobs.user.as_ref().is_some_and(|user| user.0 != ROOT);
         if is_user && self.shared.is_white_box && self.chance("inspect", PRIVILEGED) {
             return Box::pin(self.call_privileged(member)).await;
@@ -59,7 +60,8 @@ impl Client {
 
     async fn status(&self, connection: &Connection, member: MemberId) -> Result<Option<String>, Status> {
         let status = connection.status(pb::StatusRequest {}).await?;
-        let (names, header) = (&self.shared.names, typed::header(status.header()));
+        let names = &self.shared.names;
+        let header = typed::header(status.header());
         let elected = self.shared.run_log.lock().oracles.leader_of(Term(status.raft_term()));
         let is_wrong_leader =
             status.leader() != 0 && self.shared.is_white_box && elected != Some(names.member(status.leader()));
@@ -72,7 +74,8 @@ impl Client {
     }
 
     async fn member_list(&self, connection: &Connection) -> Result<Option<String>, Status> {
-        let (names, linearizable) = (&self.shared.names, self.chance("inspect", 0.5));
+        let names = &self.shared.names;
+        let linearizable = self.chance("inspect", 0.5);
         let since = if linearizable { names.configuration_index() } else { 0 };
         let members = connection.member_list(pb::MemberListRequest { linearizable }).await?;
         let members = members.members();
@@ -91,8 +94,10 @@ impl Client {
 
     /// Asks two members for the hash of the same revision.
     async fn hashes(&self, first: MemberId) -> Result<Option<String>, Status> {
-        let (run_log, newest) = (&self.shared.run_log, self.shared.newest.load(std::sync::atomic::Ordering::Relaxed));
-        let (sent, revision) = (run_log.now(), (newest - self.below("inspect", BACK_MAX) as i64).max(1));
+        let run_log = &self.shared.run_log;
+        let newest = self.shared.newest.load(std::sync::atomic::Ordering::Relaxed);
+        let sent = run_log.now();
+        let revision = (newest - self.below("inspect", BACK_MAX) as i64).max(1);
         self.pinned(first).hash(pb::HashRequest {}).await?;
         for member in [first, self.one_of(&evenkeel_scenario::Selector::Any)] {
             // A member with a wrong state still reports its hash, which is how an operator finds it.
@@ -105,7 +110,8 @@ impl Client {
                 }
                 response => response?,
             };
-            let (revision, compacted) = (Revision(response.hash_revision()), Revision(response.compact_version()));
+            let revision = Revision(response.hash_revision());
+            let compacted = Revision(response.compact_version());
             // A compaction can remove a difference before it is detected, but the cached hash of that compaction still shows it.
             let may_be_cached = revision <= run_log.lock().oracles.possibly_compacted();
             let was_wrong = was_wrong || may_be_cached && run_log.divergence().has_ever_diverged(member.0);
@@ -140,7 +146,8 @@ impl Client {
     /// a missing operand is zero, an unknown target compares as equal, an unknown result holds, and no comparison of the value holds.
     async fn odd_comparison(&self, connection: &Connection) -> Result<Option<String>, Status> {
         use pb::compare::{CompareResult, CompareTarget};
-        let (result, target) = (self.below("inspect", 5) as i32, self.below("inspect", 6) as i32);
+        let result = self.below("inspect", 5) as i32;
+        let target = self.below("inspect", 6) as i32;
         let expected = target != CompareTarget::Value as i32
             && matches!(CompareResult::try_from(result), Ok(CompareResult::Equal) | Err(_));
         let compare = vec![pb::Compare { key: MISSING, result, target, ..Default::default() }];

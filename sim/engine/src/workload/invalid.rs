@@ -36,7 +36,8 @@ fn is_unrelated(status: &Status) -> bool {
 impl Client {
     /// Sends one invalid request as root, and checks the response.
     pub(super) async fn send_invalid(self) {
-        let (member, sent) = (self.one_of(&self.group.knobs.on), self.shared.run_log.now());
+        let member = self.one_of(&self.group.knobs.on);
+        let sent = self.shared.run_log.now();
         let connection = self.pinned(member);
         let call = Box::pin(async {
             if self.chance("invalid", ADMIN) {
@@ -108,8 +109,8 @@ impl Client {
             }
             10 => {
                 // The first error in the order of the request counts.
-                let (delete, sorted) =
-                    (pb::DeleteRangeRequest::default(), pb::RangeRequest { sort_target: 9, ..read.clone() });
+                let delete = pb::DeleteRangeRequest::default();
+                let sorted = pb::RangeRequest { sort_target: 9, ..read.clone() };
                 let nested = txn([Op::RequestRange(read), Op::RequestDeleteRange(delete)]);
                 let request = txn([Op::RequestPut(valid), Op::RequestTxn(nested), Op::RequestRange(sorted)]);
                 return ("key is not provided", connection.txn(request).await.map(drop));

@@ -29,7 +29,9 @@ pub fn name(form: KeyForm, place: u64) -> Bytes {
             key.into()
         }
         KeyForm::Bytes => {
-            let (mut key, mut left, base) = (Vec::new(), place + 1, ALPHABET.len() as u64);
+            let mut key = Vec::new();
+            let mut left = place + 1;
+            let base = ALPHABET.len() as u64;
             while left > 0 {
                 key.push(ALPHABET[((left - 1) % base) as usize]);
                 left = (left - 1) / base;
@@ -47,7 +49,8 @@ pub fn name(form: KeyForm, place: u64) -> Bytes {
 /// Returns the range between the keys with the indexes `from` and `to`. It includes the smaller key and excludes the
 /// larger one.
 pub fn between(form: KeyForm, from: u64, to: u64) -> KeyRange {
-    let (from, to) = (name(form, from), name(form, to));
+    let from = name(form, from);
+    let to = name(form, to);
     if from < to { KeyRange::span(from, to) } else { KeyRange::span(to, from) }
 }
 

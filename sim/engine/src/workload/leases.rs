@@ -117,7 +117,8 @@ pub async fn keep(client: Client) {
 
 async fn live(client: &Client) {
     let knobs = &client.group.knobs;
-    let (requested, ttl) = (client.chosen_lease(), client.lease_ttl());
+    let requested = client.chosen_lease();
+    let ttl = client.lease_ttl();
     let (_, outcome) = client.call(client.member(), Request::LeaseGrant { lease: requested, ttl }).await;
     let (lease, ttl) = match outcome {
         Outcome::Ok(_, Body::LeaseGrant { lease, ttl }) => (lease, ttl),

@@ -62,7 +62,8 @@ impl Processes {
                 }
             };
             let library = [Some(ROOT), None].map(|name| mutant_config::in_clients(&resolved.cluster, options(name)));
-            let (proxies, launcher) = (Mutex::default(), Launcher::new(resolved, cluster));
+            let proxies = Mutex::default();
+            let launcher = Launcher::new(resolved, cluster);
             let connections = Vec::from_iter(numbers().map(connection));
             let gateways = resolved.clients.iter().enumerate().filter_map(|(index, group)| {
                 let protocol = group.knobs.gateway?;
@@ -141,7 +142,8 @@ impl Client {
     }
 
     fn process(&self) -> &Process {
-        let (all, machine) = (&self.shared.processes.all, self.location());
+        let all = &self.shared.processes.all;
+        let machine = self.location();
         all.get(&(Some(self.group_index), machine)).unwrap_or_else(|| &all[&(None, machine)])
     }
 

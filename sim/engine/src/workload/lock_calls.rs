@@ -32,7 +32,9 @@ pub(super) struct Held {
 }
 
 fn wire(key: &LeaderKey) -> Option<election::LeaderKey> {
-    let (name, rev, lease) = (key.name().to_vec().into(), key.rev(), key.lease());
+    let name = key.name().to_vec().into();
+    let rev = key.rev();
+    let lease = key.lease();
     Some(election::LeaderKey { name, key: key.key().to_vec().into(), rev, lease })
 }
 
@@ -116,7 +118,8 @@ impl LockCalls<'_> {
         if !self.uses_services {
             return self.library.observe(self.name.as_str()).await;
         }
-        let (path, request) = ("/v3electionpb.Election/Observe", election::LeaderRequest { name: self.name() });
+        let path = "/v3electionpb.Election/Observe";
+        let request = election::LeaderRequest { name: self.name() };
         self.run_log.api().record(path, &request.encode_to_vec());
         let (requests, responses) = self.library.channel().stream(&Call::read(path).with_leader(true)).await?;
         requests.send(&request)?;

@@ -65,10 +65,12 @@ async fn compete(client: &Client, lease: LeaseId, ttl: i64, is_election: bool) -
     let session = library.session_of(lease.0).await?;
     let number = client.below("lock", client.group.knobs.keys.min(NAMES_MAX));
     let name = format!("{PREFIX}{}{number}", if is_election { "election" } else { "lock" });
-    let (uses_services, run_log) = (client.group.knobs.lock_services, &client.shared.run_log);
+    let uses_services = client.group.knobs.lock_services;
+    let run_log = &client.shared.run_log;
     let calls = LockCalls { library, uses_services, run_log, name, lease: lease.0 };
     let contender = Contender { client, calls, session: &session, lease };
-    let (mut finish, began) = (client.shared.finish.clone(), client.shared.run_log.now());
+    let mut finish = client.shared.finish.clone();
+    let began = client.shared.run_log.now();
     let closes = tokio::select! {
         biased;
         _ = finish.wait_for(|finish| *finish) => false,
@@ -156,7 +158,8 @@ impl Contender<'_> {
 
     /// Awaits an acquisition. Returns `None` if the client stops waiting, which cancels it.
     async fn wait<T>(&self, acquisition: impl Future<Output = Result<T, Error>>) -> Result<Option<T>, Error> {
-        let (client, time) = (self.client, self.client.shared.run_log.time());
+        let client = self.client;
+        let time = self.client.shared.run_log.time();
         let timeout = client
             .chance("lock-timeout", IMPATIENT.0)
             .then(|| client.between("lock-timeout", Duration::ZERO, IMPATIENT.1));
@@ -223,7 +226,8 @@ impl Contender<'_> {
 
     /// `earlier` is the key of the session's previous leadership.
     async fn lead(&self, earlier: &mut Option<LeaderKey>) -> Result<bool, Error> {
-        let (calls, name) = (&self.calls, &self.calls.name);
+        let calls = &self.calls;
+        let name = &self.calls.name;
         let Some(mut won) = self.wait(calls.campaign(self.announce(self.client.value()))).await? else {
             return Ok(true);
         };
@@ -248,7 +252,8 @@ impl Contender<'_> {
         let proclaimed = calls.proclaim(&key, self.announce(self.client.value())).await?;
         self.client.tell_locks(LockEvent::Fenced(self.lease, true, revision(proclaimed.header())));
         let mut leader = calls.leader().await?;
-        let (prefix, kv) = (format!("{name}/").into(), key_value(leader.take_kv().expect("a leader has a key")));
+        let prefix = format!("{name}/").into();
+        let kv = key_value(leader.take_kv().expect("a leader has a key"));
         self.client.tell_locks(LockEvent::Leader(self.lease, prefix, kv, revision(leader.header())));
         let resigned = calls.resign(&key).await?;
         self.client.tell_locks(LockEvent::Released(self.lease, revision(resigned.header())));

@@ -62,7 +62,8 @@ impl Client {
         let peer_url = self.shared.permanent_peer_url.as_ref();
         all.retain(|rpc| *rpc != "MemberAdd" || peer_url.is_some());
         all.retain(|rpc| !rpc.starts_with("Changes/") || self.group.knobs.gateway.is_none());
-        let (rpc, sent) = (all[self.below("privileged", all.len() as u64) as usize], self.shared.run_log.now());
+        let rpc = all[self.below("privileged", all.len() as u64) as usize];
+        let sent = self.shared.run_log.now();
         let (connection, login) = match FOR_USERS.contains(&rpc) || self.chance("privileged", 0.3) {
             true => (self.pinned_for_group(member).with(Credentials::Token(None)), None),
             false => self.credentials(member),
@@ -87,7 +88,9 @@ impl Client {
 }
 
 async fn send(connection: &Connection, rpc: &str, peer_url: Option<&String>) -> Result<(), Status> {
-    let (id, name, role) = (STRANGER, NOBODY.to_owned(), NOBODY.to_owned());
+    let id = STRANGER;
+    let name = NOBODY.to_owned();
+    let role = NOBODY.to_owned();
     match rpc {
         "Status" => connection.status(pb::StatusRequest {}).await.map(drop),
         "MemberList" => connection.member_list(pb::MemberListRequest::default()).await.map(drop),
@@ -112,7 +115,8 @@ async fn send(connection: &Connection, rpc: &str, peer_url: Option<&String>) -> 
             connection.downgrade(pb::DowngradeRequest { action, version: "3.1".into() }).await.map(drop)
         }
         "Alarm" => {
-            let (action, alarm) = (pb::alarm_request::AlarmAction::Deactivate as i32, pb::AlarmType::Nospace as i32);
+            let action = pb::alarm_request::AlarmAction::Deactivate as i32;
+            let alarm = pb::AlarmType::Nospace as i32;
             connection.alarm(pb::AlarmRequest { action, alarm, member_id: id }).await.map(drop)
         }
         "UserList" => connection.user_list(pb::AuthUserListRequest {}).await.map(drop),

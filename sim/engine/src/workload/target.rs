@@ -77,7 +77,8 @@ impl Client {
     fn own_choice(&self, selector: &Selector, from: &[u64], count: usize) -> Vec<u64> {
         let mut own = self.choices.lock().expect("one thread");
         let chosen = own.entry(selector.to_string()).or_insert_with(|| {
-            let (mut left, mut chosen) = (from.to_vec(), Vec::new());
+            let mut left = from.to_vec();
+            let mut chosen = Vec::new();
             while chosen.len() < count && !left.is_empty() {
                 chosen.push(left.remove(self.below("members", left.len() as u64) as usize));
             }

@@ -59,7 +59,8 @@ impl Client {
     /// Generates a transaction that keeps the value or the lease of an existing key while it puts the other. Its first
     /// put has a unique value, which identifies the transaction.
     pub(super) fn partial_put(&self) -> Txn {
-        let (first, key) = (self.key(), self.key());
+        let first = self.key();
+        let key = self.key();
         let mut success = vec![TxnOp::Put(Put { key: first.clone(), value: self.value(), ..Put::default() })];
         let (value, lease) = match self.below("partial", 3) {
             0 => (Put::KEEP_VALUE, self.some_lease()),

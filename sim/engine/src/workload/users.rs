@@ -226,14 +226,18 @@ impl Client {
     /// Logs in, if the client has a user.
     pub(super) async fn log_in(&self) {
         let Some(user) = self.group.knobs.user.as_ref().map(|user| user.0.as_str()) else { return };
-        let (users, run_log, member) = (&self.shared.users, &self.shared.run_log, self.one_of(&self.group.knobs.on));
+        let users = &self.shared.users;
+        let run_log = &self.shared.run_log;
+        let member = self.one_of(&self.group.knobs.on);
         let password = self.password_of(user, self.chance("old password", OLD_PASSWORDS));
-        let (connection, sent) = (self.credentials(member).0, run_log.now());
+        let connection = self.credentials(member).0;
+        let sent = run_log.now();
         let request = pb::AuthenticateRequest { name: user.to_owned(), password: password.clone() };
         let answer =
             connection.bounded(Box::pin(connection.authenticate(request)), self.group.knobs.timeout.to_std()).await;
         let asked = sent.as_nanos() as u64;
-        let (during, good_until) = (asked..run_log.now().as_nanos() as u64, asked + users.token_time.as_nanos() as u64);
+        let during = asked..run_log.now().as_nanos() as u64;
+        let good_until = asked + users.token_time.as_nanos() as u64;
         let login = Login { user: user.to_owned(), password, during, good_until };
         match answer {
             _ if run_log.divergence().excuses(sent) => {}

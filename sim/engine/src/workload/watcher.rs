@@ -279,7 +279,8 @@ impl<'a> WatchStream<'a> {
         if self.lines.is_empty() {
             self.stream = StreamId(watch.0);
         }
-        let (stream, member) = (self.stream, self.member);
+        let stream = self.stream;
+        let member = self.member;
         shared.run_log.aside("watching", || json!({"watch": watch.0, "client": self.client.id.0}));
         shared.run_log.observe(Observation::WatchOpen { watch, stream, member, request: request.clone(), resumes });
         self.client.watch_opened(
@@ -289,7 +290,8 @@ impl<'a> WatchStream<'a> {
             self.credentials.as_ref().and_then(|(_, login)| login.clone()),
         );
         self.created.push_back(self.lines.len());
-        let (next, chosen_id) = (request.start, if self.client.is_rare() { CHOSEN_IDS + watch.0 as i64 } else { 0 });
+        let next = request.start;
+        let chosen_id = if self.client.is_rare() { CHOSEN_IDS + watch.0 as i64 } else { 0 };
         self.lines.push(WatchState {
             key: watch,
             request,
@@ -432,7 +434,9 @@ impl<'a> WatchStream<'a> {
 
     /// Records a response that belongs to no watch of this stream.
     fn stray(&self, message: &pb::WatchResponse) -> Option<End> {
-        let (stream, member, watch_id) = (self.stream, self.member, message.watch_id);
+        let stream = self.stream;
+        let member = self.member;
+        let watch_id = message.watch_id;
         let what = kind_of(message);
         self.client.shared.run_log.observe(Observation::WatchStray { stream, member, watch_id, what });
         None
@@ -449,7 +453,8 @@ impl<'a> WatchStream<'a> {
 
     fn note(&mut self, message: pb::WatchResponse) -> Option<End> {
         let client = self.client;
-        let (run_log, names) = (&client.shared.run_log, &client.shared.names);
+        let run_log = &client.shared.run_log;
+        let names = &client.shared.names;
         let header = convert::header(message.header.as_ref(), |header| names.responder(header));
         if message.created
             && let Some(place) = self.created.pop_front()
@@ -472,7 +477,8 @@ impl<'a> WatchStream<'a> {
         }
         if message.canceled {
             let Some(line) = self.line(message.watch_id) else { return self.stray(&message) };
-            let (key, unwanted) = (line.key, line.unwanted);
+            let key = line.key;
+            let unwanted = line.unwanted;
             let rejection = client.watch_ended(key, &message.cancel_reason);
             if rejection == Some(Rejection::NotLoggedIn) {
                 return Some(End::NotLoggedIn);
@@ -487,7 +493,8 @@ impl<'a> WatchStream<'a> {
             }
             // The access checker has judged a rejection.
             if rejection.is_none() {
-                let (compact_revision, reason) = (Revision(message.compact_revision), message.cancel_reason);
+                let compact_revision = Revision(message.compact_revision);
+                let reason = message.cancel_reason;
                 run_log.observe(Observation::WatchCanceled { watch: key, compact_revision, reason });
             }
             run_log.observe(Observation::WatchClosed { watch: key });

@@ -53,7 +53,8 @@ pub fn measure(args: &Args) -> Result<()> {
     if args.count <= args.skip {
         return Err(format!("--skip {} leaves nothing of --count {}; raise --count", args.skip, args.count).into());
     }
-    let (root, work) = (Path::new("."), Path::new(WORK));
+    let root = Path::new(".");
+    let work = Path::new(WORK);
     let sources = source::load(root)?;
     let exclusions = Exclusions::load(root, &sources)?;
     let mutated = sources.iter().filter(|source| source.path.starts_with("server/") || source.package == "client");
@@ -111,7 +112,8 @@ pub fn measure(args: &Args) -> Result<()> {
         print!("{}", score(&Vec::from_iter(outcomes.into_iter().map(|(_, outcome)| outcome))));
     }
     for number in only {
-        let (id, program) = (&mutations[number].id, simulator::program(work));
+        let id = &mutations[number].id;
+        let program = simulator::program(work);
         println!("To use any simulator command with {id}: EVENKEEL_MUTATION={number} {} ...", program.display());
     }
     Ok(())
@@ -124,7 +126,8 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 /// Executes the runs that are missing from `results`, until all mutations are decided. Returns the seeds that it used.
 fn run_all(numbers: &[usize], names: &[String], args: &Args, results: &Mutex<Results>) -> Result<Range<u64>> {
     let options = &args.options;
-    let (work, all) = (Path::new(WORK), options.seeds());
+    let work = Path::new(WORK);
+    let all = options.seeds();
     let mut seeds = all.start..all.start;
     let mut open = numbers.to_vec();
     while seeds.end < all.end && !open.is_empty() {

@@ -29,7 +29,8 @@ pub fn rewrite(text: &str, switches: &[Switch]) -> String {
 }
 
 fn render(text: &str, range: Range<usize>, switches: &[Switch]) -> String {
-    let (mut result, mut position) = (String::new(), range.start);
+    let mut result = String::new();
+    let mut position = range.start;
     for (index, switch) in switches.iter().enumerate() {
         let site = switch.site;
         if site.range.start < position || range.end < site.range.end {
@@ -93,7 +94,8 @@ fn code(switch: &Switch, left: &str, right: &str) -> String {
         // `stop` is the value of the left operand at which the original operator skips the right one. The mutation has
         // no effect exactly if neither operand has this value. `let` drops an operand's temporaries, as `&&` does.
         Kind::Logic => {
-            let (number, stop) = (switch.mutations[0].0, operator == "||");
+            let number = switch.mutations[0].0;
+            let stop = operator == "||";
             let [after_left, after_right] = ["__l", "__r"].map(|value| is_on(number, &format!("{value} == {stop}")));
             let needs_right = format!("{{ let __l: bool = {left}; (__l == {stop}) == {after_left} }}");
             let skipped = format!("{stop} != {}", is_on(number, "false"));
@@ -126,7 +128,9 @@ mod tests {
 
     /// Returns `text` with a switch for every mutation, and the descriptions of the mutations by number.
     fn with_all_switches(text: &str) -> (String, Vec<String>) {
-        let (sites, mut descriptions, mut switches) = (sites::find(&source::example(text)), Vec::new(), Vec::new());
+        let sites = sites::find(&source::example(text));
+        let mut descriptions = Vec::new();
+        let mut switches = Vec::new();
         for site in &sites {
             let mutations = (descriptions.len()..).zip(site.replacements.iter().map(String::as_str)).collect();
             descriptions.extend(site.replacements.iter().map(|replacement| site.describe(replacement)));

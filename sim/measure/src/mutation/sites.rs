@@ -80,7 +80,8 @@ impl Finder<'_> {
     fn add(&mut self, kind: Kind, token: Span, range: Range<usize>, operands: &[&Expr], replacements: Vec<String>) {
         let original = self.text[token.byte_range()].split_whitespace().collect::<Vec<_>>().join(" ");
         let operands = operands.iter().map(|operand| operand.span().byte_range()).collect();
-        let (line, column) = (token.start().line, token.start().column + 1);
+        let line = token.start().line;
+        let column = token.start().column + 1;
         self.sites.push(Site { kind, range, operands, original, replacements, line, column });
     }
 

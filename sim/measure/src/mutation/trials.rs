@@ -75,7 +75,8 @@ impl Trial {
 /// A run that passes counts for all of its mutations. One that fails is repeated with each half, so only a mutation that fails
 /// alone is killed. Mutations that hide each other can lower the score, but nothing can raise it.
 pub fn bisect(group: &[usize], run: &mut impl FnMut(&[usize]) -> Result<Trial>) -> Result<Vec<Trial>> {
-    let (trial, in_group) = (run(group)?, 1 < group.len());
+    let trial = run(group)?;
+    let in_group = 1 < group.len();
     if in_group && trial.run.failure.is_some() {
         let (left, right) = group.split_at(group.len() / 2);
         return Ok([bisect(left, run)?, bisect(right, run)?].concat());
@@ -158,7 +159,8 @@ impl Results {
 
     /// Divides the mutations that still need a run on `seed` into groups of at most `size`, which differ from seed to seed.
     pub fn groups(&self, numbers: &[usize], seeds: &Range<u64>, seed: u64, size: usize) -> Vec<Vec<usize>> {
-        let (mut groups, mut shared) = (Vec::new(), Vec::new());
+        let mut groups = Vec::new();
+        let mut shared = Vec::new();
         for &number in numbers.iter().filter(|&&it| self.get(Some(it), seed).is_none() && !self.is_decided(it, seeds)) {
             match self.relevant(number, seeds).position(|baseline| baseline.seed == seed) {
                 Some(..SINGLE_RUNS) => groups.push(vec![number]),
@@ -183,7 +185,8 @@ impl Results {
 
     /// Classifies a mutation by the runs so far.
     pub fn outcome(&self, number: usize, seeds: &Range<u64>) -> Outcome {
-        let (mut runs, mut changed) = (0, Vec::new());
+        let mut runs = 0;
+        let mut changed = Vec::new();
         for baseline in self.relevant(number, seeds) {
             let Some(Trial { run, in_group, .. }) = self.trials.get(&(Some(number), baseline.seed)) else { continue };
             runs += 1;
@@ -223,7 +226,8 @@ mod tests {
 
     #[test]
     fn a_mutation_runs_only_on_passing_seeds_where_it_differs_until_one_fails() {
-        let (mut results, seeds) = (Results { trials: BTreeMap::new(), runs_max: 2, file: None }, 0..5);
+        let mut results = Results { trials: BTreeMap::new(), runs_max: 2, file: None };
+        let seeds = 0..5;
         let baselines: [(bool, &[usize], &[usize]); 5] = [
             (true, &[0, 1, 2, 3], &[0, 1, 2, 3]),
             (false, &[0, 1, 2], &[1]),
@@ -232,7 +236,8 @@ mod tests {
             (false, &[0], &[0]),
         ];
         for (seed, (fails, reached, differing)) in (0..).zip(baselines) {
-            let (reached, differing) = (reached.iter().copied().collect(), differing.iter().copied().collect());
+            let reached = reached.iter().copied().collect();
+            let differing = differing.iter().copied().collect();
             results
                 .add(Trial { mutation: None, run: run(seed, "same", fails), reached, differing, in_group: false })
                 .unwrap();

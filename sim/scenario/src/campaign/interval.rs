@@ -17,10 +17,13 @@ pub fn truth(expr: &Expr, aggregates: Aggregates<'_>) -> Option<bool> {
         _ => return None,
     };
     if let Op::And | Op::Or | Op::Unless = op {
-        let (left, right, decisive) = (truth(left, aggregates), truth(right, aggregates), Some(op != Op::And));
+        let left = truth(left, aggregates);
+        let right = truth(right, aggregates);
+        let decisive = Some(op != Op::And);
         return if left == decisive || right == decisive { decisive } else { left.and(right) };
     }
-    let (left, right) = (interval(left, aggregates), interval(right, aggregates));
+    let left = interval(left, aggregates);
+    let right = interval(right, aggregates);
     let less = |a: (f64, f64), b: (f64, f64)| if a.1 < b.0 { Some(true) } else { (b.1 <= a.0).then_some(false) };
     let differ = match (less(left, right), less(right, left)) {
         (Some(true), _) | (_, Some(true)) => Some(true),
@@ -46,7 +49,8 @@ fn interval(expr: &Expr, aggregates: Aggregates<'_>) -> (f64, f64) {
             (-high, -low)
         }
         ExprNode::Binary(op, left, right) => {
-            let (left, right) = (interval(left, aggregates), interval(right, aggregates));
+            let left = interval(left, aggregates);
+            let right = interval(right, aggregates);
             let apply: fn(f64, f64) -> f64 = match op {
                 Op::Add => |a, b| a + b,
                 Op::Sub => |a, b| a - b,

@@ -264,7 +264,8 @@ impl Eval<'_> {
                 result
             }
             ExprNode::Binary(op, left, right) if op.strength() >= Op::Eq.strength() => {
-                let (left, right) = (self.value(left)?, self.value(right)?);
+                let left = self.value(left)?;
+                let right = self.value(right)?;
                 Ok(binary(*op, &left, &right))
             }
             ExprNode::Binary(..) | ExprNode::Event(_) | ExprNode::Not(_) | ExprNode::Within(..) => {
@@ -299,7 +300,8 @@ impl Eval<'_> {
             _ => {}
         }
         let one = self.quantity == Quantifier::One || matches!(left.node, ExprNode::Event(_));
-        let (outer, mut found) = (self.window, None);
+        let outer = self.window;
+        let mut found = None;
         for span in self.spans(right)? {
             let span =
                 outer.map_or(span, |outer| Window { from: span.from.max(outer.from), to: span.to.min(outer.to) });
@@ -338,7 +340,8 @@ impl Eval<'_> {
             let span = |event: &Occurrence| Window { from: event.at, to: event.until.unwrap_or(Nanos::MAX) };
             return Ok(events.iter().map(span).collect());
         }
-        let (goes_on, now) = (self.goes_on(what)?, self.probes.now());
+        let goes_on = self.goes_on(what)?;
+        let now = self.probes.now();
         let spans = self.memory.spans.entry(what.to_string()).or_default();
         match spans.last_mut().filter(|last| last.to == Nanos::MAX) {
             Some(open) if !goes_on => open.to = now,

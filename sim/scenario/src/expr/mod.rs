@@ -277,7 +277,8 @@ impl Expr {
 
     /// Returns whether the expression refers to an event with this name.
     pub fn mentions(&self, event: &str) -> bool {
-        let (is_it, mut found) = (|filter: &EventFilter| filter.name == event, false);
+        let is_it = |filter: &EventFilter| filter.name == event;
+        let mut found = false;
         self.walk(&mut |part| {
             found |= match &part.node {
                 ExprNode::Event(filter) | ExprNode::Count(filter) => is_it(filter),

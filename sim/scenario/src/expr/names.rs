@@ -308,7 +308,8 @@ impl Parser<'_> {
         if !matches!(self.tokens[self.position - 1].0, Token::Symbol(":")) {
             self.next();
         }
-        let (at, value) = (self.at(), self.literal(*kind)?);
+        let at = self.at();
+        let value = self.literal(*kind)?;
         known_property(field, &value).map_err(|message| (at, message))?;
         Ok(Test { field, op, value })
     }

@@ -42,11 +42,13 @@ pub fn condition(expr: &Expr, ty: Ty) -> Result<(), Fail> {
 
 /// Checks the operands of a binary operator and returns the type of its result.
 pub fn combine(names: &Names, op: Op, op_at: At, left: (&Expr, Ty), right: (&Expr, Ty)) -> Result<Ty, Fail> {
-    let ((a, a_ty), (b, b_ty)) = (left, right);
+    let (a, a_ty) = left;
+    let (b, b_ty) = right;
     let windowed = a_ty.windowed || b_ty.windowed;
     let many = a_ty.many || b_ty.many;
     let mismatch = || {
-        let (left, right) = (a_ty.kind.words(), b_ty.kind.words());
+        let left = a_ty.kind.words();
+        let right = b_ty.kind.words();
         Err((op_at, format!("\"{}\" cannot be applied to {left} and {right}", op.symbol())))
     };
     if !matches!(op, Op::And | Op::Or) {

@@ -100,7 +100,8 @@ impl Timing {
     fn values(self) -> (u64, u64, u64) {
         let heartbeat = self.heartbeat_ms.unwrap_or(DEFAULT_HEARTBEAT_MS);
         let election = self.election_ms.unwrap_or(DEFAULT_ELECTION_MS);
-        let (mut tick, mut rest) = (election, heartbeat);
+        let mut tick = election;
+        let mut rest = heartbeat;
         while rest != 0 {
             (tick, rest) = (rest, tick % rest);
         }

@@ -292,6 +292,7 @@ fn is_fixed(expr: &Expr) -> bool {
 
 /// Returns `value` as a fraction of `limit`. A limit of zero or less always counts as reached.
 fn share(value: &Value, limit: &Value) -> Option<f64> {
-    let (value, limit) = (value.as_f64()?, limit.as_f64()?);
+    let value = value.as_f64()?;
+    let limit = limit.as_f64()?;
     Some(if limit <= 0.0 { 1.0 } else { value / limit })
 }

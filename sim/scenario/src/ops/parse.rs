@@ -174,7 +174,9 @@ impl<'t> Options<'t> {
     }
 
     fn when(&mut self) -> Result<RevisionSpec, String> {
-        let (rev, back, ahead) = (self.number("rev")?, self.number("back")?, self.number("ahead")?);
+        let rev = self.number("rev")?;
+        let back = self.number("back")?;
+        let ahead = self.number("ahead")?;
         Ok(match (rev, back, ahead) {
             (Some(revision), ..) => RevisionSpec::Revision(revision),
             (_, Some(back), _) => RevisionSpec::Back(back),

@@ -28,7 +28,8 @@ pub(super) fn check(found: &mut Findings<'_>) {
             let advice = advice(name);
             found.warn(entry, format!("the matrix parameter `{name}` has no effect on the runs: {advice}"));
         } else if let Some((a, b)) = equivalent_values(scenario, param) {
-            let (a, b) = (a.plain(), b.plain());
+            let a = a.plain();
+            let b = b.plain();
             let advice = "remove one value, or tell them apart in the `only` of a step";
             found.warn(entry, format!("{name}={a} and {name}={b} give the same runs: {advice}"));
         }
@@ -84,7 +85,8 @@ fn equivalent_values<'p>(scenario: &Scenario, param: &'p Param) -> Option<(&'p P
 
 /// Returns whether two runs have the same steps, and agree in the expectations and metrics that both have.
 fn is_same(scenario: &Scenario, a: &Resolved, b: &Resolved) -> bool {
-    let (metrics_a, metrics_b) = (scenario.metrics(a), scenario.metrics(b));
+    let metrics_a = scenario.metrics(a);
+    let metrics_b = scenario.metrics(b);
     a.steps == b.steps
         && a.expects.iter().all(|one| b.expects.iter().all(|other| one.id != other.id || one == other))
         && metrics_a.iter().all(|one| metrics_b.iter().all(|other| one.0 != other.0 || one == other))
@@ -93,7 +95,8 @@ fn is_same(scenario: &Scenario, a: &Resolved, b: &Resolved) -> bool {
 /// Reports the steps and expectations that apply in no cell.
 fn check_conditions(found: &mut Findings<'_>) {
     const NO_CELL: &str = "no cell meets this condition, so";
-    let (scenario, cells) = (found.scenario, found.scenario.cells());
+    let scenario = found.scenario;
+    let cells = found.scenario.cells();
     let selects_none = |conditions: &[Option<&Expr>]| {
         let meets = |cell: &Cell| conditions.iter().all(|only| Scenario::takes_part(*only, cell));
         !cells.iter().any(meets)

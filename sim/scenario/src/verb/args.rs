@@ -569,7 +569,8 @@ pub type BindSpec = Bind;
 
 impl Bind {
     pub(super) fn read_keys(cx: &mut Cx<'_>, reader: &mut Reader<'_>) -> Option<Bind> {
-        let (mut names, given) = (Vec::new(), reader.rest());
+        let mut names = Vec::new();
+        let given = reader.rest();
         for entry in &given {
             if !is_ident(&entry.key) || is_reserved(&entry.key) {
                 cx.problem(
@@ -596,7 +597,8 @@ impl Bind {
 
     pub(super) fn keys() -> Vec<KeyDoc> {
         let doc = "Names the members that the selector currently selects: one member or a set.".to_owned();
-        let (kind, schema) = (Selector::KIND.to_owned(), Selector::plain_schema());
+        let kind = Selector::KIND.to_owned();
+        let schema = Selector::plain_schema();
         vec![KeyDoc { key: "NAME", kind, default: String::new(), needed: true, doc, schema }]
     }
 }

@@ -141,7 +141,8 @@ fn values_are_computed() {
 
 #[test]
 fn conditions_are_true_false_or_do_not_apply() {
-    let (yes, no) = (Some(true), Some(false));
+    let yes = Some(true);
+    let no = Some(false);
     for (text, expected) in [
         ("leaders_per_term <= 1 && log_match", yes),
         ("log_match && watch_ok", no),
@@ -188,7 +189,8 @@ fn conditions_are_true_false_or_do_not_apply() {
 #[test]
 fn monotone_sees_each_fall_once() {
     let expr = parse("monotone(term(n1))");
-    let (mut run, mut memory) = (run(), Memory::default());
+    let mut run = run();
+    let mut memory = Memory::default();
     for (term, expected) in [(3.0, true), (5.0, true), (5.0, true), (4.0, false), (4.0, true), (6.0, true)] {
         run.answer("term(n1)", Value::Number(term));
         assert_eq!(condition(&expr, &run, &mut memory, None), Ok(Some(expected)), "{term}");

@@ -41,7 +41,8 @@ fn an_override_gives_the_run_of_a_file_with_that_value() {
         ("step.pause1.node='n2, n3'", "node = \"n1\"", "node = 'n2, n3'"),
         ("expect.v1.2 resumes.within=3s", "within = \"1s\"", "within = '3s'"),
     ] {
-        let (overridden, edited) = (parse(FILE, &[set]).expect(set), parse(&FILE.replace(old, new), &[]).expect(new));
+        let overridden = parse(FILE, &[set]).expect(set);
+        let edited = parse(&FILE.replace(old, new), &[]).expect(new);
         assert_eq!(runs(&overridden), runs(&edited), "{set}");
         assert_ne!(runs(&overridden), runs(&parse(FILE, &[]).unwrap()), "{set}");
         assert_eq!(overridden.warnings(), [], "{set}");
@@ -56,7 +57,8 @@ fn each_cell_has_its_own_values_and_prints_as_a_file_of_the_same_run() {
     assert_eq!(scenario.cells().len(), 12);
     for cell in scenario.cells() {
         let run = scenario.resolve(&cell, &mut Decisions::new(0));
-        let (hold, rate) = (run.steps[0].action.hold().unwrap(), run.clients[0].knobs.rate);
+        let hold = run.steps[0].action.hold().unwrap();
+        let rate = run.clients[0].knobs.rate;
         assert_eq!(
             format!("step.cable.for={hold} pre_vote={} client.w.rate={rate}", run.cluster.pre_vote),
             cell.to_string()

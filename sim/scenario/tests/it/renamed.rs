@@ -56,7 +56,8 @@ fn schema_accepts(part: &str) -> bool {
 fn assert_aliases(names: Renamed, part: impl Fn(&str) -> String) {
     for (old, current) in names.pairs {
         let [with_old, with_current] = [old, current].map(|name| part(old).replace('@', name));
-        let ((run, labels), (other, other_labels)) = (resolve(&with_old), resolve(&with_current));
+        let (run, labels) = resolve(&with_old);
+        let (other, other_labels) = resolve(&with_current);
         assert_eq!((run.to_toml(), &labels), (other.to_toml(), &other_labels));
         assert!(run.to_toml().contains(current), "{current} is missing from {}", run.to_toml());
         let arguments: Vec<String> = other.steps.iter().map(|step| step.action.arguments()).collect();

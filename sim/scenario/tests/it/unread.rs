@@ -50,7 +50,8 @@ fn a_file_of_an_earlier_release_may_use_the_name_of_a_flag_freely() {
 #[test]
 fn a_condition_must_select_a_cell() {
     let file = |rest: &str| format!("matrix.pre_vote = [true, false]\n{rest}");
-    let (never, sometimes) = ("pre_vote && !pre_vote", "pre_vote");
+    let never = "pre_vote && !pre_vote";
+    let sometimes = "pre_vote";
     check(&file("step = [{ only = '@', at = '1s', do = 'quiesce' }]"), never, sometimes, "the step never runs");
     check(&file("expect = [{ id = 'e', only = '@', never = 'panic' }]"), never, sometimes, "is never checked");
 }

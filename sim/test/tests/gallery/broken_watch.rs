@@ -8,7 +8,8 @@ use crate::support::*;
 
 pub fn sim(is_fixed: bool) -> Sim {
     with_writer().program("cache", 1, move |me| async move {
-        let (mut members, mut cache) = (Members::of(&me), Cache::new(&me).await);
+        let mut members = Members::of(&me);
+        let mut cache = Cache::new(&me).await;
         loop {
             let mut client = members.next().await;
             if cache.list(&mut client).await.is_ok() && cache.follow(&mut client).await == End::Broken && !is_fixed {

@@ -8,7 +8,8 @@ use crate::support::*;
 
 pub fn sim(is_fixed: bool) -> Sim {
     with_writer().program("cache", 1, move |me| async move {
-        let (mut members, mut cache) = (Members::of(&me), Cache::new(&me).await);
+        let mut members = Members::of(&me);
+        let mut cache = Cache::new(&me).await;
         loop {
             while cache.list(&mut members.next().await).await.is_err() {}
             while cache.follow(&mut members.next().await).await != End::Compacted {}

@@ -14,7 +14,8 @@ pub fn sim(is_fixed: bool) -> Sim {
         write_routes(as_root(&me)).await;
     };
     Sim::new().program("writer", 1, writer).program("cache", 1, move |me| async move {
-        let (mut members, mut cache) = (as_root(&me), Cache::new(&me).await);
+        let mut members = as_root(&me);
+        let mut cache = Cache::new(&me).await;
         // Each of these clients keeps the token that it got when it connected.
         let mut clients = Vec::new();
         for _ in me.endpoints() {

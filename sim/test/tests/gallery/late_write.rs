@@ -23,7 +23,8 @@ async fn lead(me: &Instance, client: &mut Client, is_fixed: bool) -> Result {
     let (lease, revision) = try_acquire(client, "leader", me.name(), 2).await?.ok_or("another instance was faster")?;
     me.acts_as("leader", "state/");
     loop {
-        let (key, value) = ("state/timestamp", unique().to_string());
+        let key = "state/timestamp";
+        let value = unique().to_string();
         if is_fixed {
             client
                 .txn(Txn::new().when([created_at("leader", revision)]).and_then([TxnOp::put(key, value, None)]))

@@ -9,7 +9,8 @@ use crate::support::*;
 
 pub fn sim(is_fixed: bool) -> Sim {
     with_writer().program("cache", 1, move |me| async move {
-        let (mut members, mut cache) = (Members::of(&me), Cache::new(&me).await);
+        let mut members = Members::of(&me);
+        let mut cache = Cache::new(&me).await;
         loop {
             let mut client = members.next().await;
             if list(&mut client, &mut cache, is_fixed).await.is_ok() {
@@ -20,7 +21,9 @@ pub fn sim(is_fixed: bool) -> Sim {
 }
 
 async fn list(client: &mut Client, cache: &mut Cache, is_fixed: bool) -> Result {
-    let (mut kvs, mut from, mut revision) = (Vec::new(), ROUTES.as_bytes().to_vec(), 0);
+    let mut kvs = Vec::new();
+    let mut from = ROUTES.as_bytes().to_vec();
+    let mut revision = 0;
     loop {
         let options =
             GetOptions::new().with_range("routes0").with_limit(3).with_revision(if is_fixed { revision } else { 0 });

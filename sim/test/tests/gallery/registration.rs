@@ -11,7 +11,9 @@ const ATTEMPTS_MAX: u32 = 4;
 
 pub fn sim(is_fixed: bool) -> Sim {
     Sim::new().program("service", 1, move |me| async move {
-        let (key, mut members, mut attempts) = (format!("services/{}", me.name()), Members::of(&me), 0);
+        let key = format!("services/{}", me.name());
+        let mut members = Members::of(&me);
+        let mut attempts = 0;
         me.present(&key);
         while is_fixed || attempts < ATTEMPTS_MAX {
             attempts += 1;

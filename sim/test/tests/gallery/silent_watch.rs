@@ -9,7 +9,9 @@ use crate::support::*;
 
 pub fn sim(is_fixed: bool) -> Sim {
     with_writer().program("cache", 1, move |me| async move {
-        let (mut members, mut cache, mut end) = (Members::of(&me), Cache::new(&me).await, End::Compacted);
+        let mut members = Members::of(&me);
+        let mut cache = Cache::new(&me).await;
+        let mut end = End::Compacted;
         loop {
             let mut client = members.next().await;
             if end == End::Compacted && cache.list(&mut client).await.is_err() {

@@ -95,7 +95,8 @@ pub(super) fn add(draft: &mut Draft, frame: &Frame, choices: &mut Choices) {
 /// Makes the bandwidth of the healthy cluster sufficient for the workload.
 pub(super) fn keep_recoverable(draft: &mut Draft) {
     let Draft { cluster, clients, steps, .. } = draft;
-    let (large, written) = (large_bytes(clients), load::bytes_per_second(clients));
+    let large = large_bytes(clients);
+    let written = load::bytes_per_second(clients);
     let data = large + written * until_ms(steps).unwrap_or_default() / 1_000.0;
     let backlog = COPIES * data / DRAIN_SECONDS;
 
@@ -131,7 +132,9 @@ pub(super) fn keep_recoverable(draft: &mut Draft) {
 
 /// Adds a group that writes a few large values and usually deletes them soon. Returns the times of the writes.
 fn large_values(draft: &mut Draft, frame: &Frame, choices: &mut Choices) -> Vec<f64> {
-    let (mut ops, mut moments, mut left) = (Vec::new(), Vec::new(), VALUES_MAX.1);
+    let mut ops = Vec::new();
+    let mut moments = Vec::new();
+    let mut left = VALUES_MAX.1;
     for number in 0..choices.range("large/count", 1, VALUES_MAX.0) {
         let label = |what: &str| format!("large/{number}/{what}");
         let drawn = choices.log_int(&label("size"), VALUE_BYTES.0, VALUE_BYTES.1);

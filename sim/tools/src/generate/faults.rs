@@ -140,7 +140,8 @@ fn members(frame: &Frame, label: &str, choices: &mut Choices) -> Selector {
 }
 
 fn link(frame: &Frame, label: &str, choices: &mut Choices) -> Link {
-    let (two, half) = (frame.nodes.min(2), frame.nodes.div_ceil(2));
+    let two = frame.nodes.min(2);
+    let half = frame.nodes.div_ceil(2);
     let links = [
         (two_way(Random(1), Others), 4.0),
         (two_way(Leader, Others), 3.0),

@@ -107,7 +107,8 @@ impl Frame {
             return;
         }
         self.time_scale = choices.log("stretched/by", TIME_SCALES.0, TIME_SCALES.1);
-        let (election_ms, length_ms) = (self.election_ms.max(STRETCHED_ELECTION_MIN_MS), self.until_ms - self.from_ms);
+        let election_ms = self.election_ms.max(STRETCHED_ELECTION_MIN_MS);
+        let length_ms = self.until_ms - self.from_ms;
         self.from_ms *= election_ms / self.election_ms;
         (self.election_ms, self.until_ms) = (election_ms, self.from_ms + self.time_scale * length_ms);
     }
@@ -343,7 +344,8 @@ mod tests {
 
     #[test]
     fn every_limit_is_sampled_down_to_its_minimum() {
-        let (mut some, mut least) = (BTreeSet::new(), BTreeSet::new());
+        let mut some = BTreeSet::new();
+        let mut least = BTreeSet::new();
         let known = evenkeel_sim_base::catalog::limits::of_member();
         for seed in 0..1_000 {
             let mut table = Table::new();

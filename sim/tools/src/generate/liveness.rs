@@ -67,7 +67,8 @@ type Fault = fn(Table, &Frame, &dyn Fn(&str) -> String, &mut Choices) -> Table;
 
 fn of_link(step: Table, frame: &Frame, label: &dyn Fn(&str) -> String, choices: &mut Choices) -> Table {
     let peers = choices.weighted(&label("peers"), &[(Others, 3.0), (Random(frame.nodes / 2 + 1), 1.0)]);
-    let (outwards, inwards) = (one_way(bound(FAULTY), peers.clone()), one_way(peers.clone(), bound(FAULTY)));
+    let outwards = one_way(bound(FAULTY), peers.clone());
+    let inwards = one_way(peers.clone(), bound(FAULTY));
     let link =
         choices.weighted(&label("link"), &[(two_way(bound(FAULTY), peers), 2.0), (outwards, 1.0), (inwards, 1.0)]);
     let verb = choices.weighted(&label("verb"), &[(Verb::Cut, 4.0), (Verb::Slow, 1.0), (Verb::Drop, 1.0)]);

@@ -52,7 +52,8 @@ impl Window {
             ms.map(|ms| ms as f64).filter(|ms| self.start_ms + PROMPT_MS < *ms).unwrap_or(self.start_ms)
         };
         let starts = || clean.groups.iter().filter(|it| it.kind != "get" || 3 <= it.count).map(|it| it.sent_ms.0);
-        let (start_ms, last_ms) = (late(starts().min()), late(starts().max()));
+        let start_ms = late(starts().min());
+        let last_ms = late(starts().max());
         Window { start_ms, length_ms: self.length_ms + last_ms - start_ms, ..self }
     }
 }
@@ -62,7 +63,8 @@ fn restore(at_ms: f64) -> Table {
 }
 
 fn draft(name: String, about: &str, seed: u64, window: Window, end_ms: f64, steps: Vec<Table>) -> Draft {
-    let (run, cluster) = (table! { for = ms(end_ms + TAIL_MS) }, table! { nodes = window.nodes });
+    let run = table! { for = ms(end_ms + TAIL_MS) };
+    let cluster = table! { nodes = window.nodes };
     Draft { name, about: about.to_owned(), seed, run, cluster, steps, ..Draft::default() }
 }
 
@@ -86,9 +88,11 @@ pub fn clean(window: Window) -> Draft {
 pub fn random(seed: u64, window: Window) -> Draft {
     let choices = &mut Choices::new(seed, "program");
     let rounds = (window.length_ms / USUAL_WINDOW_MS).ceil().max(1.0) as u64;
-    let (mut steps, mut end_ms) = (Vec::new(), window.start_ms + window.length_ms);
+    let mut steps = Vec::new();
+    let mut end_ms = window.start_ms + window.length_ms;
     for _ in 0..(choices.range("faults", 2, 4) * rounds).min(FAULTS_MAX) {
-        let (at, lasts) = (window.start_ms + window.length_ms * choices.unit("at"), choices.log("for", 500.0, 6_000.0));
+        let at = window.start_ms + window.length_ms * choices.unit("at");
+        let lasts = choices.log("for", 500.0, 6_000.0);
         let (new, ends) =
             if choices.chance("aimed", 0.55) { on_calls(choices, at, lasts) } else { on_processes(choices, at, lasts) };
         steps.extend(new);
@@ -144,7 +148,8 @@ fn on_calls(choices: &mut Choices, at: f64, lasts: f64) -> (Vec<Table>, f64) {
 fn on_processes(choices: &mut Choices, at: f64, lasts: f64) -> (Vec<Table>, f64) {
     let node = choices.pick("node", &[Leader, Any]);
     let way = choices.pick("way", &["both", "both", "requests", "responses"]);
-    let (long, kind) = (lasts + 3_000.0, choices.pick("kind", &["kill", "clean"]));
+    let long = lasts + 3_000.0;
+    let kind = choices.pick("kind", &["kill", "clean"]);
     let (first, lasts) = match choices.range("process fault", 0, 10) {
         0 => (step(at, Verb::CutInstance).with("way", way).with("for", ms(lasts)), lasts),
         1 => (step(at, Verb::PauseInstance).with("for", ms(lasts)), lasts),
@@ -167,8 +172,8 @@ pub fn aimed(groups: &[CallGroup], window: Window) -> Vec<Draft> {
     let mut drafts = Vec::new();
     let (writes, others): (Vec<_>, Vec<_>) = groups.iter().partition(|group| group.is_write);
     for CallGroup { program, kind, prefix, is_write, count, sent_ms } in writes.into_iter().chain(others) {
-        let (has_leases, later) =
-            (groups.iter().any(|it| it.program == *program && it.kind == "lease_grant"), (count - 1).min(2));
+        let has_leases = groups.iter().any(|it| it.program == *program && it.kind == "lease_grant");
+        let later = (count - 1).min(2);
         let aimed = |at: f64, verb: Verb| {
             let step = step(at, verb).with("instance", program.as_str());
             if prefix.is_empty() { step } else { step.with("key", prefix.as_str()) }
@@ -178,7 +183,8 @@ pub fn aimed(groups: &[CallGroup], window: Window) -> Vec<Draft> {
             aimed(0.0, Verb::DelayRequest).with("call", kind.as_str()).with("skip", skip).with("by", ms(DELAY_MS))
         };
         let soon = window.start_ms + (window.length_ms / 4.0).min(1_000.0);
-        let (mut faults, unsent) = (Vec::new(), ("lose", lose(0).with("executed", false)));
+        let mut faults = Vec::new();
+        let unsent = ("lose", lose(0).with("executed", false));
         match kind.as_str() {
             "watch" => {
                 let compacted = aimed(soon, Verb::EndWatch).with("silence", ms(DELAY_MS)).with("compact", true);
@@ -211,12 +217,14 @@ pub fn aimed(groups: &[CallGroup], window: Window) -> Vec<Draft> {
         let end_ms = (window.start_ms + window.length_ms).max(sent_ms.1 as f64 + DELAY_MS);
         for (what, fault) in faults {
             let on = if prefix.is_empty() { String::new() } else { format!(" on {prefix}") };
-            let (name, about) = (format!("aimed-{}", drafts.len() + 1), format!("{what} a {kind}{on} of {program}"));
+            let name = format!("aimed-{}", drafts.len() + 1);
+            let about = format!("{what} a {kind}{on} of {program}");
             drafts.push(draft(name, &about, 0, window, end_ms, vec![fault]));
         }
     }
     if window.restores && !drafts.is_empty() {
-        let (name, at) = (format!("aimed-{}", drafts.len() + 1), window.start_ms + window.length_ms / 2.0);
+        let name = format!("aimed-{}", drafts.len() + 1);
+        let at = window.start_ms + window.length_ms / 2.0;
         drafts.push(draft(name, "restore a backup", 0, window, at + 2.0 * RESTORE.0, vec![restore(at)]));
     }
     drafts

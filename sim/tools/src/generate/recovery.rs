@@ -76,7 +76,8 @@ pub(super) fn add(draft: &mut Draft, frame: &Frame, diverges: bool, choices: &mu
         );
     }
     // A backup is worth more with users in it.
-    let (backs_up, restores) = (choices.chance("backup", BACKUPS), choices.chance("restore", RESTORES));
+    let backs_up = choices.chance("backup", BACKUPS);
+    let restores = choices.chance("restore", RESTORES);
     // A restored cluster has the newest storage version, which an older release cannot open.
     let restores = restores && !diverges && !frame.has(Family::Releases) && !frame.has_lasting_faults();
     if (backs_up || restores) && choices.chance("backup/users", 0.3) {

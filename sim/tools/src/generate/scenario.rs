@@ -75,7 +75,8 @@ pub fn draft(profile: &Profile, seed: u64, mutants: &MutantList) -> Draft {
 }
 
 fn draw(profile: &Profile, seed: u64, mutants: &MutantList) -> Draft {
-    let (is_default, is_staged) = (*profile == Profile::default(), *profile == STAGED);
+    let is_default = *profile == Profile::default();
+    let is_staged = *profile == STAGED;
     let choices = &mut Choices::new(seed, if is_staged { Profile::default().name } else { profile.name });
     let name = format!("{}-{seed}", profile.name);
     let selection = if mutants.0.is_empty() {

@@ -263,7 +263,8 @@ impl Run {
             (self.step(self.period.1, Verb::Quiesce), 0.0)
         };
         self.add(quiesce);
-        let (until_ms, recovery_ms) = (self.period.1 * self.election_ms, 10.0 * self.election_ms + 4_000.0);
+        let until_ms = self.period.1 * self.election_ms;
+        let recovery_ms = 10.0 * self.election_ms + 4_000.0;
         let mut draft = self.draft;
         draft.run = table! { for = ms(until_ms + step_ms + recovery_ms + 2_000.0), settle = secs(1.5) };
         let idle = load::minimum(&draft.clients, &draft.cluster, &[], until_ms, recovery_ms);
@@ -413,7 +414,8 @@ fn leader_disk_is_full(run: &mut Run, _: &mut Choices) {
 /// A Raft snapshot uses at least half of a link's bandwidth, and resumes where it stopped if the link fails.
 fn snapshot_is_sent(run: &mut Run, flaps: bool, choices: &mut Choices) {
     run.halve_load();
-    let (healed, second) = (START + 3.0, 1_000.0 / run.election_ms);
+    let healed = START + 3.0;
+    let second = 1_000.0 / run.election_ms;
     run.period = (healed, healed + 2.0 + SNAPSHOT_SECONDS as f64 * second * if flaps { 3.0 } else { 2.0 });
     run.choose_follower();
     run.draft.cluster.set("snapshot_count", 20);

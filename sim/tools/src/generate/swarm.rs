@@ -198,7 +198,8 @@ mod tests {
     fn cells_agree_and_the_run_reads_back_as_a_scenario() {
         let scenario = with("[swarm]\nknobs = true\ncalm = 0.5");
         let plain = drawn(&with(""), 0, 0);
-        let (mut light_load, mut small) = (0, 0);
+        let mut light_load = 0;
+        let mut small = 0;
         for seed in 0..40 {
             let run = drawn(&scenario, 0, seed);
             assert_eq!(run.steps, drawn(&scenario, 1, seed).steps, "{seed}");

@@ -67,7 +67,8 @@ fn perfetto(model: &Model, out: &mut dyn Write) -> io::Result<()> {
     for it in &model.operations {
         let end = it.returned.map_or(model.end, |mark| mark.at);
         let args = json!({"op": it.op, "node": it.node, "result": it.result, "answer": it.answer});
-        let (at, took) = (micros(it.called.at), micros(end - it.called.at));
+        let at = micros(it.called.at);
+        let took = micros(end - it.called.at);
         // A client may have several operations in flight. Slices that overlap without nesting must be async events.
         event(
             json!({"ph": "b", "cat": "op", "id": it.op, "pid": CLIENTS, "tid": it.client, "ts": at, "name": it.text, "args": args}),

@@ -100,7 +100,8 @@ fn bundled_file(path: &Path) -> Option<Vec<u8>> {
 }
 
 fn bundled_dir(path: &Path) -> Option<&'static Dir<'static>> {
-    let (all, below) = (*BUNDLED.get()?, path.strip_prefix(SCENARIOS_DIR).ok()?);
+    let all = *BUNDLED.get()?;
+    let below = path.strip_prefix(SCENARIOS_DIR).ok()?;
     if below.as_os_str().is_empty() { Some(all) } else { all.get_dir(below) }
 }
 

@@ -328,7 +328,8 @@ pub fn checked(text: &str, path: &str, world: &World) -> Result<Scenario, Error>
 /// Formats a list of problems, followed by their count.
 pub fn render_problems(problems: &[impl ToString]) -> String {
     let each: Vec<String> = problems.iter().map(ToString::to_string).collect();
-    let (count, noun) = (problems.len(), if problems.len() == 1 { "problem" } else { "problems" });
+    let count = problems.len();
+    let noun = if problems.len() == 1 { "problem" } else { "problems" };
     format!("{}\n\n{count} {noun}", each.join("\n\n"))
 }
 

@@ -55,7 +55,8 @@ impl Sampling {
             matches!(spec.kind, ExpectKindSpec::Across(_) | ExpectKindSpec::Run { kind: ExpectKind::Ratio { .. }, .. })
         };
         let policy = if file.recorded.is_some() { Policy::Exact } else { policy };
-        let (planned, selected) = (file.scenario.seeds.count, file.seeds.end - file.seeds.start);
+        let planned = file.scenario.seeds.count;
+        let selected = file.seeds.end - file.seeds.start;
         let may_stop = policy == Policy::DecideAll && file.scenario.expects.iter().any(estimates);
         let first = if may_stop { selected.min(EARLY_STOP_SEEDS_MIN) } else { selected };
         let limit =

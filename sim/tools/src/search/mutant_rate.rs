@@ -59,7 +59,8 @@ mod tests {
     #[test]
     fn it_holds_the_true_share_nearly_always_and_never_much_more_rarely() {
         // Five trials at a detection rate of 1 in 20: weight each possible total of runs by its probability.
-        let (p, finds) = (0.05_f64, 5);
+        let p = 0.05_f64;
+        let finds = 5;
         let mut probability = p.powi(finds as i32);
         let mut held = 0.0;
         for runs in finds..2_000 {

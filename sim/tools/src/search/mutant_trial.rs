@@ -186,7 +186,8 @@ pub fn broken_by(verdict: &Verdict) -> Option<String> {
 
 /// Enables the mutant in a run, in all members or in one.
 pub fn configure_trial(resolved: &mut Resolved, info: Option<&MutantInfo>, judged: CheckerMode) {
-    let (turn, nodes) = (resolved.seed % MIXED_CYCLE, resolved.cluster.nodes);
+    let turn = resolved.seed % MIXED_CYCLE;
+    let nodes = resolved.cluster.nodes;
     let is_in_server = info.is_some_and(|info| !is_in_library(info.mutant));
     let mixed = is_in_server && turn % MIXED_EVERY == MIXED_EVERY - 1 && 1 < nodes;
     let on = if mixed { Selector::Node(1 + turn / MIXED_EVERY % nodes) } else { Selector::All };

@@ -38,7 +38,9 @@ impl Origin {
 
 /// A hash of the running binary, even if its file has since been replaced.
 fn program() -> std::io::Result<String> {
-    let (mut program, mut chain, mut chunk) = (BufReader::new(program_file()?), Chain::default(), Vec::new());
+    let mut program = BufReader::new(program_file()?);
+    let mut chain = Chain::default();
+    let mut chunk = Vec::new();
     loop {
         chunk.clear();
         if program.by_ref().take(CHUNK_BYTES as u64).read_to_end(&mut chunk)? == 0 {

@@ -352,7 +352,8 @@ mod tests {
     #[test]
     fn order_and_repetition_do_not_matter() {
         let lines = [line(3, Some("b")), line(1, None), line(2, Some("a")), line(4, Some("b"))];
-        let (mut there, mut back) = (Summary::default(), Summary::default());
+        let mut there = Summary::default();
+        let mut back = Summary::default();
         lines.iter().for_each(|line| assert!(there.add(line.clone()).is_ok()));
         lines.iter().rev().for_each(|line| assert!(back.add(line.clone()).is_ok()));
         assert_eq!(back.add(lines[0].clone()), Err(Box::new(lines[0].clone())));

@@ -75,7 +75,8 @@ struct Lister {
 impl Lister {
     fn add(&mut self, event: &Event) {
         if let Some(ask) = ScriptedRequest::parse(event.text("what")).ok().and_then(|ask| self.renamed(ask)) {
-            let (at, on) = (Nanos(event.at_ns as i64), asked(event));
+            let at = Nanos(event.at_ns as i64);
+            let on = asked(event);
             self.ops.push(Some(Op { at, on, ask }));
         }
     }
@@ -100,7 +101,8 @@ impl Lister {
             let Some(number) = number else { return };
             let next = format!("lease{}", self.leases.len() + 1);
             let name = self.leases.entry(number).or_insert(next).clone();
-            let (at, on) = (Nanos(event.at_ns as i64), asked(event));
+            let at = Nanos(event.at_ns as i64);
+            let on = asked(event);
             self.ops.push(Some(Op { at, on, ask: ScriptedRequest::Grant { name, ttl: *ttl, id: *wished } }));
             return;
         }
@@ -213,7 +215,8 @@ fn firings(step: &Step, events: &[Event]) -> Vec<(u64, Action)> {
     let mut firings = Vec::new();
     for (place, start) in starts.iter().enumerate() {
         let end = starts.get(place + 1).copied().unwrap_or(own.len());
-        let (at, during) = (own[*start].at_ns, &own[*start..end]);
+        let at = own[*start].at_ns;
+        let during = &own[*start..end];
         if let Some(restart) = as_restart(&step.action) {
             for down in during.iter().filter(|event| event.kind == "down") {
                 let mut restart = restart.clone();
@@ -235,7 +238,8 @@ fn as_restart(action: &Action) -> Option<Restart> {
     match action {
         Action::Restart(restart) => Some(restart.clone()),
         Action::Attrition(it) => {
-            let (node, zero) = (it.node.clone(), Spread::fixed(Nanos::ZERO));
+            let node = it.node.clone();
+            let zero = Spread::fixed(Nanos::ZERO);
             Some(Restart { node, kind: it.kind, down: zero.clone(), stagger: zero, boot: Boot::Same, build: None })
         }
         _ => None,

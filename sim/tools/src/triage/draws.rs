@@ -54,7 +54,8 @@ pub fn divergence(ours: &[Line], theirs: &[Line]) -> Option<(usize, usize)> {
     }
     let same =
         |a: &Line, b: &Line| (a.at_ns, a.kind(), &a.values, &a.detail) == (b.at_ns, b.kind(), &b.values, &b.detail);
-    let (mut one, mut other) = (told(ours), told(theirs));
+    let mut one = told(ours);
+    let mut other = told(theirs);
     loop {
         match (one.next(), other.next()) {
             (None, None) => return None,

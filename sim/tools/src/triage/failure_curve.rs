@@ -117,7 +117,8 @@ fn next(points: &[Point], count: usize, most: usize) -> Vec<usize> {
     if places.is_empty() {
         let mut gaps: Vec<(f64, usize)> = Vec::new();
         for pair in points.windows(2) {
-            let (from, to) = (&pair[0], &pair[1]);
+            let from = &pair[0];
+            let to = &pair[1];
             if from.place + 1 < to.place {
                 let change = (to.share() - from.share()).abs() + FLAT;
                 gaps.push((change * (to.place - from.place) as f64, from.place.midpoint(to.place)));

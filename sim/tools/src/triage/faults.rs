@@ -161,7 +161,9 @@ impl Faults {
     }
 
     fn started(&self, what: &str, text: String, from: u64) -> Fault {
-        let (what, step, line) = (what.to_owned(), self.step_at(from), self.line);
+        let what = what.to_owned();
+        let step = self.step_at(from);
+        let line = self.line;
         Fault { what, from, until: from, nodes: Vec::new(), text, links: Vec::new(), step, line }
     }
 

@@ -43,14 +43,17 @@ pub fn find_nearest_pass(
     until: Instant,
 ) -> Result<Value, Error> {
     let stages = stages(failing, resolved, drawn);
-    let (mut tried, mut same, mut left) = (0, 0, stages.len() as u32);
+    let mut tried = 0;
+    let mut same = 0;
+    let mut left = stages.len() as u32;
     for candidates in stages {
         // Each stage gets an equal share of the remaining time.
         let now = Instant::now();
         let part = now + until.saturating_duration_since(now) / left;
         left -= 1;
         let change = |place: &usize| vec![candidates[*place].clone()];
-        let (mut next, mut nearest) = (0, None);
+        let mut next = 0;
+        let mut nearest = None;
         while nearest.is_none() && next < candidates.len() && Instant::now() < part {
             let mut passing: Vec<usize> = Vec::new();
             failing.try_all(next..candidates.len(), change, part, |place, verdict, fails_so| {

@@ -59,8 +59,8 @@ pub(super) fn as_executed(verb: &str, arguments: &str, chosen: &[(&str, &str)], 
         "cut" if given.of("connections").is_some() => format!("existing connections hang {}{hold}", link()),
         "cut" => format!("messages are dropped {}{kinds}{hold}", link()),
         "slow" | "slow_clients" if given.of("bandwidth").is_some() => {
-            let (bytes, place) =
-                (given.of("bandwidth").unwrap_or_default(), if verb == "slow" { link() } else { given.way() });
+            let bytes = given.of("bandwidth").unwrap_or_default();
+            let place = if verb == "slow" { link() } else { given.way() };
             let more =
                 given.of("add").filter(|add| *add != "0s").map(|add| format!(" and takes {} longer", lasting(add)));
             format!("traffic is limited to {bytes} bytes per second{} {place}{hold}", more.unwrap_or_default())
@@ -178,7 +178,8 @@ impl<'a> Arguments<'a> {
         else {
             return format!("on {text}");
         };
-        let (one, other) = (self.meant(one.trim()), self.meant(other.trim()));
+        let one = self.meant(one.trim());
+        let other = self.meant(other.trim());
         // A member has no link to itself, so omit it from one side if it is alone on the other. Several members that
         // appear on both sides do have links to each other.
         let side = |side: &[&str], opposite: &[&str]| {

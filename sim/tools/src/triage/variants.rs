@@ -246,7 +246,8 @@ impl FailingRun<'_> {
 
     /// Whether a variant passes when it runs for the full length of the scenario.
     pub fn passes(&self, change: &Change) -> bool {
-        let (limits, mut passes) = (Limits { jobs: 1, wall: WALL_LIMIT }, false);
+        let limits = Limits { jobs: 1, wall: WALL_LIMIT };
+        let mut passes = false;
         let play = || self.play(std::slice::from_ref(change), false, None);
         let told = |(), finished: evenkeel_sim_base::os::fork::Finished<Verdict>| {
             passes = finished.result.is_ok_and(|verdict| verdict.passed());

@@ -18,6 +18,7 @@ fn scratch_file(directory: &Path) -> io::Result<File> {
 /// Returns both ends of a loopback connection.
 fn socket_pair() -> io::Result<(TcpStream, TcpStream)> {
     let listener = TcpListener::bind("127.0.0.1:0")?;
-    let (near, far) = (TcpStream::connect(listener.local_addr()?)?, listener.accept()?.0);
+    let near = TcpStream::connect(listener.local_addr()?)?;
+    let far = listener.accept()?.0;
     near.set_nodelay(true).and(far.set_nodelay(true)).map(|()| (near, far))
 }

@@ -31,8 +31,10 @@ pub struct Cost {
 
 /// Returns the cost of a value that is in the page cache, and of one that is in the process's own memory.
 pub fn costs(options: &Options, duration: Duration) -> Result<[Cost; 2], Error> {
-    let (objects, file) = (options.objects, scratch_file(&options.data)?);
-    let (mut log, mut offsets) = (BufWriter::with_capacity(1 << 20, &file), vec![0; objects as usize]);
+    let objects = options.objects;
+    let file = scratch_file(&options.data)?;
+    let mut log = BufWriter::with_capacity(1 << 20, &file);
+    let mut offsets = vec![0; objects as usize];
     let writes = (0..objects).chain((0..rewrites(objects)).map(|number| rewritten_object(number, objects)));
     for (position, object) in (0..).zip(writes) {
         log.write_all(&value(position, RECORD_BYTES))?;
@@ -60,12 +62,15 @@ fn send_pages(
     duration: Duration,
     mut send_some: impl FnMut(&TcpStream, usize) -> io::Result<()>,
 ) -> Result<Cost, Error> {
-    let ((socket, mut receiver), mut random) = (socket_pair()?, Random::new(0));
+    let (socket, mut receiver) = socket_pair()?;
+    let mut random = Random::new(0);
     std::thread::spawn(move || {
         let mut buffer = vec![0; 1 << 18];
         while receiver.read(&mut buffer).is_ok_and(|bytes| 0 < bytes) {}
     });
-    let (start, before, mut values) = (Instant::now(), process_ticks("thread-self")?, 0.0);
+    let start = Instant::now();
+    let before = process_ticks("thread-self")?;
+    let mut values = 0.0;
     while start.elapsed() < duration {
         let first = random.below(objects - PAGE_KEYS + 1) as usize;
         (first..first + PAGE_KEYS as usize)

@@ -29,7 +29,8 @@ pub fn measure(directory: &Path, puts: usize, duration: Duration) -> Result<Puts
     let [mut own_log, first_log, second_log] = [Log::new(directory)?, Log::new(directory)?, Log::new(directory)?];
     let [(client, leader), first, second, (acks_out, mut acks)] =
         [socket_pair()?, socket_pair()?, socket_pair()?, socket_pair()?];
-    let (len, mut followers) = (puts * PUT_BYTES, [first.0, second.0]);
+    let len = puts * PUT_BYTES;
+    let mut followers = [first.0, second.0];
     let mut members = Vec::new();
     for (socket, mut log) in [(first.1, first_log), (second.1, second_log)] {
         // The followers share a socket, so that the leader can wait for either of them.
@@ -52,7 +53,9 @@ pub fn measure(directory: &Path, puts: usize, duration: Duration) -> Result<Puts
         client.write_all(&[0])
     }));
 
-    let (start, batch, mut latencies) = (Instant::now(), vec![1; len], Vec::new());
+    let start = Instant::now();
+    let batch = vec![1; len];
+    let mut latencies = Vec::new();
     while start.elapsed() < duration {
         let sent = Instant::now();
         (&client).write_all(&batch)?;
@@ -73,7 +76,8 @@ fn member(
     mut handle: impl FnMut(u64, &[u8], &TcpStream) -> io::Result<()> + Send + 'static,
 ) -> std::thread::JoinHandle<Result<u64, Error>> {
     std::thread::spawn(move || {
-        let (mut batch, mut number) = (vec![0; len], 0);
+        let mut batch = vec![0; len];
+        let mut number = 0;
         while (&socket).read_exact(&mut batch).is_ok() {
             number += 1;
             handle(number, &batch, &socket)?;

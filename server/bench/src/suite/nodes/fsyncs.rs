@@ -32,6 +32,7 @@ impl Fsyncs {
 #[test]
 fn a_quantile_leaves_out_the_earlier_fsyncs() {
     let fsyncs = |counts: [f64; 3]| Fsyncs([0.001, 0.128, f64::INFINITY].into_iter().zip(counts).collect());
-    let (before, after) = (fsyncs([0.0, 500.0, 500.0]), fsyncs([990.0, 1_500.0, 1_500.0]));
+    let before = fsyncs([0.0, 500.0, 500.0]);
+    let after = fsyncs([990.0, 1_500.0, 1_500.0]);
     assert_eq!([0.99, 1.0].map(|quantile| after.quantile_millis(&before, quantile)), [1.0, 128.0]);
 }

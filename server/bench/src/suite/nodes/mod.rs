@@ -28,7 +28,8 @@ type Row = (&'static str, u64, Trial);
 
 /// Measures each server, and returns the text of the generated section.
 pub async fn run(options: &Options, environment: &str) -> Result<String, Error> {
-    let (options, full) = (&options.with_tls(), 2 * COMPACTION_INTERVAL);
+    let options = &options.with_tls();
+    let full = 2 * COMPACTION_INTERVAL;
     // A page never gets the results of shorter trials.
     let duration = if options.write.is_some() { full } else { options.duration_or(full) };
     options.remove_cluster_directory()?;
@@ -41,7 +42,8 @@ pub async fn run(options: &Options, environment: &str) -> Result<String, Error> 
             format!("{directory} has free space for only {most} nodes; lower --nodes or --pods-per-node").into()
         );
     }
-    let (mut rows, mut capacities) = (Vec::new(), String::new());
+    let mut rows = Vec::new();
+    let mut capacities = String::new();
     // The servers take turns, because the speed of a shared machine drifts.
     for nodes in sizes {
         for server in options.servers() {

@@ -84,7 +84,8 @@ impl Size {
     /// Returns the actions of a period in the order in which they are due. Each has its time since the start
     /// and its number among the actions of its kind, which are evenly spaced.
     pub fn schedule_in(self, period: Range<Duration>) -> impl Iterator<Item = (Duration, Action, u64)> {
-        let (rates, mut counts) = (self.rates(), [0_u64; 4]);
+        let rates = self.rates();
+        let mut counts = [0_u64; 4];
         std::iter::from_fn(move || {
             let due = (0..rates.len()).map(|kind| (kind, (counts[kind] as f64 + 0.5) / rates[kind].1));
             let (kind, seconds) = due.min_by(|a, b| a.1.total_cmp(&b.1))?;
@@ -102,7 +103,8 @@ mod tests {
 
     #[test]
     fn five_minutes_of_the_schedule_have_the_documented_actions_in_order() {
-        let (size, middle) = (Size { nodes: 5_000, pods_per_node: 2 }, Duration::from_secs(77));
+        let size = Size { nodes: 5_000, pods_per_node: 2 };
+        let middle = Duration::from_secs(77);
         let actions = Vec::from_iter(
             size.schedule_in(Duration::ZERO..middle).chain(size.schedule_in(middle..COMPACTION_INTERVAL)),
         );

@@ -31,7 +31,8 @@ pub fn next_short(trials: &[(u64, bool)], most: u64) -> Option<u64> {
 /// one is held and the next is not. A short trial can err in both directions: it has less history, but its compactions weigh more.
 pub fn next_long(trials: &[(u64, bool)], found: u64, most: u64) -> Option<u64> {
     let (failed, held) = bounds(trials);
-    let (failed, held) = (failed.unwrap_or(u64::MAX), held.unwrap_or(0));
+    let failed = failed.unwrap_or(u64::MAX);
+    let held = held.unwrap_or(0);
     let scaled = |nodes: u64, factor: f64| (nodes as f64 * factor) as u64 / UNIT * UNIT;
     let next = if held < found {
         found.min(scaled(failed, 1.0 / PRECISION))

@@ -64,7 +64,8 @@ impl Store {
         for (index, objects) in store.objects.iter_mut().enumerate() {
             let count = size.objects(index);
             objects.resize(count as usize, Object::default());
-            let (number, objects) = (|position| scatter(position, count), Mutex::new(objects));
+            let number = |position| scatter(position, count);
+            let objects = Mutex::new(objects);
             let put = |position| WATCHED[index].put(number(position), position);
             let written = |position, revision| {
                 objects.lock().expect("not poisoned")[number(position) as usize].revision = revision
@@ -163,8 +164,11 @@ pub async fn run(cluster: &Cluster, size: Size, duration: Duration, options: &Op
     cluster.wait_until_idle(SETTLE_TIME_MAX).await?;
     cluster.reset_peak_memory()?;
 
-    let (bytes_before, fsyncs_before) = (device_bytes(&options.data), Fsyncs::read(options).await?);
-    let (before, own_before, start) = (CpuCounters::read(cluster)?, process_ticks("self")?, Instant::now());
+    let bytes_before = device_bytes(&options.data);
+    let fsyncs_before = Fsyncs::read(options).await?;
+    let before = CpuCounters::read(cluster)?;
+    let own_before = process_ticks("self")?;
+    let start = Instant::now();
     let agent =
         options.backup_agent.as_ref().map(|program| cluster.start_backup_agent(program, options)).transpose()?;
     let begin = start + warm_up(duration);
@@ -181,11 +185,13 @@ pub async fn run(cluster: &Cluster, size: Size, duration: Duration, options: &Op
         Err(error) = compactions => return Err(error),
         ended = timeout(duration + RESPONSE_TIMEOUT, dispatcher) => ended.map_err(|_| "timed out waiting for responses")???,
     };
-    let (after, own_ticks) = (CpuCounters::read(cluster)?, process_ticks("self")? - own_before);
+    let after = CpuCounters::read(cluster)?;
+    let own_ticks = process_ticks("self")? - own_before;
     let elapsed_micros = start.elapsed().as_micros() as f64;
     let megabytes_per_second = (device_bytes(&options.data) - bytes_before) / elapsed_micros;
     if let Some(agent) = agent {
-        let (cores, mebibytes) = (agent.cpu_micros()? / elapsed_micros, agent.max_mebibytes("VmHWM")?);
+        let cores = agent.cpu_micros()? / elapsed_micros;
+        let mebibytes = agent.max_mebibytes("VmHWM")?;
         eprintln!("  the backup agent used {cores:.3} cores and at most {mebibytes:.0} MiB");
     }
 
@@ -233,8 +239,10 @@ impl Traffic {
 
     /// Starts the actions that are due before `end`, and waits for them. Returns whether the store was overloaded.
     async fn dispatch(self: Arc<Self>, start: Instant, end: Instant) -> Result<bool, Error> {
-        let (mut actions, mut is_overloaded) = (JoinSet::new(), false);
-        let (past, mut report_at) = (2 * COMPACTION_INTERVAL, PROGRESS_INTERVAL);
+        let mut actions = JoinSet::new();
+        let mut is_overloaded = false;
+        let past = 2 * COMPACTION_INTERVAL;
+        let mut report_at = PROGRESS_INTERVAL;
         for (offset, action, sequence) in self.size.schedule_in(past..past + (end - start)) {
             let due = start + (offset - past);
             if start + report_at <= due {
@@ -363,7 +371,8 @@ impl<'a> Caller<'a> {
 
     /// Records the end of a call, with the resource and revision that the watches must report.
     fn record(&mut self, write: Option<(usize, i64)>) {
-        let (now, mut state) = (Instant::now(), self.traffic.state());
+        let now = Instant::now();
+        let mut state = self.traffic.state();
         state.calls.push((self.due, now.duration_since(self.due).as_micros() as u32));
         if let Some((resource, revision)) = write {
             state.writes[resource].push((revision, self.due));

@@ -31,11 +31,14 @@ impl Watches {
     /// Opens the watches for all changes after `revision`. Each busy watch has its own connection.
     pub async fn open(cluster: &Cluster, revision: i64) -> Result<Watches, Error> {
         let request = |prefix: &str| {
-            let (key, range_end) = (prefix.to_owned().into(), format!("{}0", prefix.trim_end_matches('/')).into());
+            let key = prefix.to_owned().into();
+            let range_end = format!("{}0", prefix.trim_end_matches('/')).into();
             let request = pb::WatchCreateRequest { key, range_end, start_revision: revision + 1, ..Default::default() };
             create_request(pb::WatchCreateRequest { prev_kv: true, progress_notify: true, ..request })
         };
-        let (mut receivers, mut arrivals, mut idle) = (JoinSet::new(), Vec::new(), Vec::new());
+        let mut receivers = JoinSet::new();
+        let mut arrivals = Vec::new();
+        let mut idle = Vec::new();
         for member in (0..API_SERVERS).map(|server| server % cluster.size()) {
             for (index, resource) in WATCHED.iter().enumerate() {
                 let watch = cluster.connect(member).await?.watch(&request(resource.prefix), 1).await?;
@@ -54,9 +57,11 @@ impl Watches {
     /// Waits for the events of all `writes`, and returns the latencies of those that were due at `begin` or later.
     pub async fn finish(mut self, mut writes: [Timeline; 3], begin: Instant) -> Result<Vec<u32>, Error> {
         writes.iter_mut().for_each(|writes| writes.sort_unstable());
-        let (start, mut latencies) = (Instant::now(), Vec::new());
+        let start = Instant::now();
+        let mut latencies = Vec::new();
         for (resource, arrivals) in &self.arrivals {
-            let (writes, arrivals) = (&writes[*resource], || arrivals.lock().expect("not poisoned"));
+            let writes = &writes[*resource];
+            let arrivals = || arrivals.lock().expect("not poisoned");
             while arrivals().len() < writes.len() && start.elapsed() < TIMEOUT {
                 if let Some(ended) = self.receivers.try_join_next() {
                     ended??;
@@ -74,7 +79,8 @@ impl Watches {
 async fn receive(mut watch: Watch, value_bytes: usize, arrivals: Arc<Mutex<Timeline>>) -> Result<Infallible, Error> {
     loop {
         let events = watch.next().await?.events;
-        let (now, mut arrivals) = (Instant::now(), arrivals.lock().expect("not poisoned"));
+        let now = Instant::now();
+        let mut arrivals = arrivals.lock().expect("not poisoned");
         for event in events {
             let kv = event.kv.unwrap_or_default();
             // A deletion has the version 0 and no value. A creation has the version 1 and no previous value.

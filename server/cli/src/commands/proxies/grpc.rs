@@ -190,7 +190,8 @@ fn key_files(cert: &str, key: &str, flags: &str) -> Result<Option<KeyFiles>, Str
 
 impl Incoming {
     fn tls(&self) -> Result<Option<TlsConfig>, String> {
-        let (trusted_ca_file, crl_file) = (given(&self.trusted_ca_file), given(&self.client_crl_file));
+        let trusted_ca_file = given(&self.trusted_ca_file);
+        let crl_file = given(&self.client_crl_file);
         if trusted_ca_file.is_none() && crl_file.is_some() {
             return Err("--client-crl-file requires --trusted-ca-file".into());
         }
@@ -223,14 +224,16 @@ struct Dialer(Tls);
 
 impl Connector for Dialer {
     fn connect(&self, url: &str) -> BoxFuture<'static, io::Result<Stream>> {
-        let (url, tls) = (url.to_owned(), self.0.clone());
+        let url = url.to_owned();
+        let tls = self.0.clone();
         Box::pin(async move { dial::connect(&url, Some(&tls)).await })
     }
 }
 
 /// Returns the channel to the members, and the TLS configuration that it uses.
 async fn connect(members: &Members, flags: &Outgoing) -> Result<(Channel, Tls), String> {
-    let (identity, ca) = (key_files(&flags.cert, &flags.key, "--cert and --key")?, given(&flags.cacert));
+    let identity = key_files(&flags.cert, &flags.key, "--cert and --key")?;
+    let ca = given(&flags.cacert);
     let scheme = if identity.is_some() || ca.is_some() || flags.insecure_skip_tls_verify { "https" } else { "http" };
     let tls = Tls::client_only(identity.as_ref(), ca, flags.insecure_skip_tls_verify)?;
     let endpoints = Vec::from_iter(members.endpoints(scheme, &tls).await?.into_iter().map(|endpoint| endpoint.url));
@@ -276,7 +279,8 @@ pub(super) async fn serve(flags: Flags, signals: Signals) -> Result<(), String> 
     let memory_limit = memory_limit();
     let capacity = memory_limit.map_or(Capacity::DEFAULT, Settings::capacity_for);
     files::of_this_process().allow_clients(capacity.client_connections);
-    let (config, tls_config) = (flags.config(&capacity)?, flags.incoming.tls()?);
+    let config = flags.config(&capacity)?;
+    let tls_config = flags.incoming.tls()?;
     tracing::info!(memory_limit, max_bytes_in_flight = config.budget_bytes, "sized for the available resources");
     let url = listen_url(if tls_config.is_some() { "https" } else { "http" }, &flags.listen_addr).await?;
     let metrics_urls = given(&flags.metrics_addr).map(|text| urls::list("metrics-addr", &text));
@@ -291,7 +295,8 @@ pub(super) async fn serve(flags: Flags, signals: Signals) -> Result<(), String> 
     let tls = tls_config.map(|config| Tls::open(&config, std::slice::from_ref(&url))).transpose()?;
     let bind =
         |urls: &[String], flag| Port::bind_all(urls, flag, tls.as_ref(), false).map_err(|error| error.to_string());
-    let (ports, metrics_ports) = (bind(&[url], "listen-addr")?, bind(&metrics_urls, "metrics-addr")?);
+    let ports = bind(&[url], "listen-addr")?;
+    let metrics_ports = bind(&metrics_urls, "metrics-addr")?;
 
     let (members, member_tls) = connect(&flags.members, &flags.outgoing).await?;
     let clock = Arc::new(RealClock::new());
@@ -309,7 +314,8 @@ pub(super) async fn serve(flags: Flags, signals: Signals) -> Result<(), String> 
     let mut metrics = ListenerConfig::new(clock, Some(pages()));
     metrics.budget = Budget::new(METRICS_BUDGET_BYTES, None);
 
-    let (stop, mut serving) = (watch::Sender::new(false), JoinSet::new());
+    let stop = watch::Sender::new(false);
+    let mut serving = JoinSet::new();
     for (ports, listener, class) in [
         (ports, Arc::new(calls), ConnectionClass::Clients),
         (metrics_ports, Arc::new(metrics), ConnectionClass::Operators),

@@ -109,7 +109,8 @@ impl Members {
 
     async fn discover(&self, tls: &Tls) -> Result<Vec<Endpoint>, String> {
         let suffix = given(&self.discovery_srv_name).map(|name| format!("-{name}")).unwrap_or_default();
-        let (domain, mut endpoints) = (&self.discovery_srv, Vec::new());
+        let domain = &self.discovery_srv;
+        let mut endpoints = Vec::new();
         let [secure, plain] = ["etcd-client-ssl", "etcd-client"].map(|name| format!("_{name}{suffix}._tcp.{domain}"));
         let found = Resolver::of_system().targets([&secure, &plain]).await;
         let has_records = found.iter().flatten().any(|targets| !targets.is_empty());

@@ -99,7 +99,8 @@ pub(super) async fn serve(flags: Flags, signals: Signals) -> Result<(), String> 
         *url = format!("{}://{address}", if is_unix { "unix" } else { "http" });
     }
     tracing::info!(endpoints = ?Vec::from_iter(endpoints.iter().map(|it| &it.url)), "ready to proxy client requests");
-    let (balancer, files) = (Arc::new(Balancer::new(endpoints, flags.retry_delay)), files::of_this_process());
+    let balancer = Arc::new(Balancer::new(endpoints, flags.retry_delay));
+    let files = files::of_this_process();
     let accepting = async {
         loop {
             // Each connection needs two file descriptors.

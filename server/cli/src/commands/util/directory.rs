@@ -42,7 +42,8 @@ impl DataDir {
 
 /// Opens the files of a stopped member.
 pub fn open(dir: &Path, to_write: bool) -> Result<Arc<dyn Disk>, String> {
-    let (shown, member) = (dir.display(), dir.join("member"));
+    let shown = dir.display();
+    let member = dir.join("member");
     if member.join("snap/db").exists() {
         return Err(format!("{shown} was written by etcd; use etcdutl, or start Evenkeel with --import-etcd-data"));
     }
@@ -71,7 +72,8 @@ pub fn open(dir: &Path, to_write: bool) -> Result<Arc<dyn Disk>, String> {
 
 /// Prints the status of one or more directories side by side.
 pub async fn status(dirs: &[PathBuf], format: Format) -> Result<(), String> {
-    let (mut all, mut incarnations) = (Vec::new(), Vec::new());
+    let mut all = Vec::new();
+    let mut incarnations = Vec::new();
     for dir in dirs {
         let read = Directory::read(open(dir, false)?).await;
         incarnations.extend(read.iter().map(|directory| directory.incarnation.clone()));
@@ -111,7 +113,8 @@ fn has_diverged(status: &Value) -> bool {
 }
 
 async fn describe(dir: &Path, directory: &Directory) -> Value {
-    let (start, survey) = (directory.checkpoint.start, directory.wal.as_ref().ok());
+    let start = directory.checkpoint.start;
+    let survey = directory.wal.as_ref().ok();
     let last = directory.last().await.unwrap_or(Position { term: start.term, index: start.index });
     let hard_state = survey.map(|survey| survey.hard_state());
     let cluster = directory.cluster();
@@ -185,7 +188,8 @@ fn side_by_side(all: &[Value]) -> String {
     }
     let mut lines = vec![table(&heads, &rows, Align::Left)];
     for status in all.iter().filter(|status| !status["problem"].is_null()) {
-        let (dir, problem) = (cell(&status["dataDir"]), cell(&status["problem"]));
+        let dir = cell(&status["dataDir"]);
+        let problem = cell(&status["problem"]);
         lines.push(format!("{dir}: {problem}. {RUN_CHECK}"));
     }
     let newest: Vec<&Value> = all.iter().filter(|status| status["isNewest"] == true).collect();
@@ -290,7 +294,8 @@ fn give_to_owner(member: &Path) -> io::Result<()> {
     let owner = member.metadata()?;
     for folder in [member.to_owned(), member.join("wal"), member.join("checkpoint")].iter().filter(|it| it.is_dir()) {
         for file in fs::read_dir(folder)? {
-            let (file, root) = (file?, 0);
+            let file = file?;
+            let root = 0;
             if owner.uid() != root && file.metadata()?.uid() == root {
                 std::os::unix::fs::lchown(file.path(), Some(owner.uid()), Some(owner.gid()))?;
             }

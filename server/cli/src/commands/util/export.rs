@@ -24,7 +24,8 @@ pub async fn run(dir: &Path) -> Result<(), String> {
     let stopped = Directory::read(disk.clone()).await.map_err(|why| unchanged(without_advice(&why)))?;
     let committed = export::known_committed(&stopped, export::recorded_applied(&*disk).await);
     let export = Export::of(&stopped, committed).await.map_err(unchanged)?;
-    let (mut progress, total) = (Progress::on_terminal("exporting"), export.data_bytes());
+    let mut progress = Progress::on_terminal("exporting");
+    let total = export.data_bytes();
     let (bytes, kept) =
         data_dir::export::run(&layout, &export, &mut move |bytes| progress.advance(bytes, total)).await?;
     if DEFAULT_QUOTA_BYTES / 4 * 3 < bytes {
@@ -33,7 +34,9 @@ pub async fn run(dir: &Path) -> Result<(), String> {
             size(bytes)
         ));
     }
-    let (store, ids, release) = (&export.state.store, export.ids, export.release);
+    let store = &export.state.store;
+    let ids = export.ids;
+    let release = export.release;
     print(&format!(
         "exported {shown}: {}, member {:x} of cluster {:x}. Start etcd {release} on it, without the \
          flags that only Evenkeel has.\nEvenkeel's files are kept in {}. Delete them once all members have moved, and \

@@ -217,7 +217,8 @@ async fn run(command: Command, called: &'static str, format: status::Format) -> 
             print(&format!("nothing to do for {shown}: a member reclaims disk space automatically after a compaction"))
         }
         Command::Version => {
-            let (server, api) = (Release::NEWEST.server(), Release::NEWEST);
+            let server = Release::NEWEST.server();
+            let api = Release::NEWEST;
             print(&format!("etcdutl version: {server}\nAPI version: {api}\nEvenkeel version: {EVENKEEL}"))
         }
         Command::Completion { shell } => print(&completion::script(shell, called, Util::command())),

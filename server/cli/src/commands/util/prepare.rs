@@ -34,7 +34,8 @@ impl Prepare {
         let layout = Layout::of(&RealHost, &self.data_dir, self.wal_dir.as_deref());
         let in_file = |why: String| format!("{}: {why}", self.file.display());
         let file = ProgressFile::backup(&self.file, Progress::on_terminal("preparing the import"), 2)?;
-        let (bytes, verifier) = (file.size(), bulk::verify(&file));
+        let bytes = file.size();
+        let verifier = bulk::verify(&file);
         let backup = Database::read(Arc::new(file)).map_err(in_file)?;
         let verifier = verifier.map_err(|fault| in_file(fault.to_string()))?;
         let verify = || verifier().map_err(|fault| in_file(fault.to_string()));

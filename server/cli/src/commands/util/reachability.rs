@@ -71,7 +71,8 @@ pub async fn run(connection: &Connection, format: Format) -> Result<(), String> 
 
 /// Returns the endpoints as URLs, and the TLS settings for their pages.
 pub(super) fn http_endpoints(connection: &Connection) -> Result<(Vec<String>, Tls), String> {
-    let (identity, ca_file) = (connection.identity()?, connection.ca_file());
+    let identity = connection.identity()?;
+    let ca_file = connection.ca_file();
     let scheme = if identity.is_some() || ca_file.is_some() { "https" } else { "http" };
     let tls = Tls::client_only(identity.as_ref(), ca_file, false)?.for_http1();
     let with_scheme = |url: String| if url.contains("://") { url } else { format!("{scheme}://{url}") };
@@ -80,7 +81,8 @@ pub(super) fn http_endpoints(connection: &Connection) -> Result<(Vec<String>, Tl
 
 /// Returns the pages of the members that respond, and the errors of the others.
 async fn fetch(urls: &[String], tls: &Tls) -> (Vec<Reachability>, Vec<String>) {
-    let (mut pages, mut failures) = (Vec::new(), Vec::new());
+    let mut pages = Vec::new();
+    let mut failures = Vec::new();
     let responses = join_all(urls.iter().map(|url| http_client::get(url, "/reachability", Some(tls)))).await;
     for (url, response) in urls.iter().zip(responses) {
         let url = printable(url.as_bytes());
@@ -152,7 +154,8 @@ fn render(cluster: &Reachability, links: &[Link]) -> String {
     let names = |is_named: fn(&Member) -> bool| {
         Vec::from_iter(ids.iter().filter(|id| is_named(&cluster.members[**id])).map(|id| name(id))).join(", ")
     };
-    let (lacking, silent) = (names(|it| it.lacks_support), names(|it| !it.lacks_support && it.hears.is_none()));
+    let lacking = names(|it| it.lacks_support);
+    let silent = names(|it| !it.lacks_support && it.hears.is_none());
     let mut lines = vec![matrix];
     if !silent.is_empty() {
         lines.push(format!("These members are down, isolated or still starting: {silent}."));

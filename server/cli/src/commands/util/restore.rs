@@ -147,7 +147,8 @@ impl Restore {
     pub async fn run(&self) -> Result<(), String> {
         let config = self.config()?;
         let file = ProgressFile::backup(&self.file, Progress::on_terminal("restoring"), 1)?;
-        let (shown, directory) = (&config.data_dir, Path::new(&config.data_dir));
+        let shown = &config.data_dir;
+        let directory = Path::new(&config.data_dir);
         let existed = match fs::read_dir(directory) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => false,
             // The root of a dedicated volume contains `lost+found`, and still counts as empty.
@@ -175,7 +176,9 @@ impl Restore {
             fs::rename(&unfinished, directory.join("member")).and_then(|()| fs::File::open(directory)?.sync_all());
         named.map_err(|error| format!("data-dir {shown:?}: {error}"))?;
         warnings.iter().chain(&alarm_warnings).for_each(|warning| print_stderr(&format!("Warning: {warning}")));
-        let (member, cluster, contents) = (ids.member, ids.cluster, super::status::keys_at(keys, revision));
+        let member = ids.member;
+        let cluster = ids.cluster;
+        let contents = super::status::keys_at(keys, revision);
         print_stderr(&format!("restored snapshot into {shown}: {contents}, member {member:x} of cluster {cluster:x}"));
         Ok(())
     }

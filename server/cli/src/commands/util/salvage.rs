@@ -38,7 +38,8 @@ pub struct Salvage {
 
 impl Salvage {
     pub async fn run(&self, format: Format) -> Result<(), String> {
-        let (dir, shown) = (self.dir.path(), self.output.display());
+        let dir = self.dir.path();
+        let shown = self.output.display();
         let mut disk = open(dir, false)?;
         if let Some(wal_dir) = &self.wal_dir {
             wal_dir.read_dir().map_err(|error| format!("cannot read --wal-dir {}: {error}", wal_dir.display()))?;
@@ -60,7 +61,8 @@ impl Salvage {
     }
 
     fn output_dir(&self) -> io::Result<PathBuf> {
-        let (dir, parent) = (self.dir.path(), std::path::absolute(&self.output)?.with_file_name("").canonicalize()?);
+        let dir = self.dir.path();
+        let parent = std::path::absolute(&self.output)?.with_file_name("").canonicalize()?;
         let inputs = [dir.to_owned(), self.wal_dir.clone().unwrap_or_else(|| dir.join("member/wal"))];
         if self.output.exists() {
             Err(io::Error::other("it exists already; choose another --output"))

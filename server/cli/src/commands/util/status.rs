@@ -39,8 +39,8 @@ impl Versions for Live {
 
 /// Verifies a snapshot file and prints its status.
 pub async fn print(path: &Path, format: Format) -> Result<(), String> {
-    let (file, mut live) =
-        (ProgressFile::backup(path, Progress::on_terminal("reading the backup"), 2)?, Live::default());
+    let file = ProgressFile::backup(path, Progress::on_terminal("reading the backup"), 2)?;
+    let mut live = Live::default();
     let named = |fault: Fault| format!("{}: {fault}", path.display());
     match read::verify(&file) {
         Err(Fault::NoChecksum) => {

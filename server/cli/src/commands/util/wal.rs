@@ -56,7 +56,8 @@ impl DumpArgs {
             .or(self.end_index)
             .map(|_| self.start_index.unwrap_or(0)..=self.end_index.unwrap_or(u64::MAX));
         let mut out = BufWriter::new(io::stdout());
-        let (mut printed, mut corrupt) = (0_u64, 0_u64);
+        let mut printed = 0_u64;
+        let mut corrupt = 0_u64;
         let mut written = match format {
             Format::Json => write!(out, "["),
             Format::Fields => Ok(()),
@@ -84,7 +85,8 @@ impl DumpArgs {
             && let Ok(Directory { wal: Ok(survey), .. }) = Directory::read(disk).await
             && let Some(loss) = survey.loss()
         {
-            let ((segment, offset), is_certain) = (survey.end(), loss.kind != LossKind::Uncertain);
+            let (segment, offset) = survey.end();
+            let is_certain = loss.kind != LossKind::Uncertain;
             let mut line = describe(Dumped::Corruption(loss.error()));
             line.kind = if is_certain { line.kind } else { "unreadable" };
             written = print(&mut out, format, printed == 0, ValueLocation { segment, offset, len: 0 }, &line);
@@ -112,7 +114,9 @@ fn print(out: &mut impl Write, format: Format, is_first: bool, at: ValueLocation
         Format::Fields => writeln!(out, "{}\n", fields(&object())),
         Format::Simple | Format::Table => {
             let [term, index] = [term, index].map(|number| number.map_or("-".to_owned(), |number| number.to_string()));
-            let (segment, offset, bytes) = (format!("{:x}", at.segment), at.offset.to_string(), at.len.to_string());
+            let segment = format!("{:x}", at.segment);
+            let offset = at.offset.to_string();
+            let bytes = at.len.to_string();
             // No key can imitate this, because its tabs are escaped.
             let by = user.as_ref().map(|user| format!("\tby {user}")).unwrap_or_default();
             row(out, [&segment, &offset, &bytes, &term, &index, kind, &format!("{details}{by}")])

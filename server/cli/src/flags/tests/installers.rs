@@ -130,7 +130,8 @@ fn the_variables_of_debians_unit_and_those_that_people_add() {
 fn a_flag_without_effect_says_so_once_wherever_it_is_set() {
     for flag in Flag::all() {
         let Effect::Noop(why) = flag.effect else { continue };
-        let (name, value) = (flag.name, if flag.default.is_empty() { "x" } else { flag.default });
+        let name = flag.name;
+        let value = if flag.default.is_empty() { "x" } else { flag.default };
         for settings in [
             serve(&format!("--name=a --{name}={value}")),
             of_variables(&format!("ETCD_NAME=a {}={value}", flag.variable())),

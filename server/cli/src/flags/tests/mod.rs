@@ -427,7 +427,8 @@ fn a_file_may_be_saved_by_any_editor() {
     let sixteen = |mark: [u8; 2], unit: fn(u16) -> [u8; 2]| -> Vec<u8> {
         mark.into_iter().chain(text.encode_utf16().flat_map(unit)).collect()
     };
-    let (little, big) = (sixteen([0xff, 0xfe], u16::to_le_bytes), sixteen([0xfe, 0xff], u16::to_be_bytes));
+    let little = sixteen([0xff, 0xfe], u16::to_le_bytes);
+    let big = sixteen([0xfe, 0xff], u16::to_be_bytes);
     let file = |bytes: Vec<u8>| parse(&["--config-file=f".to_owned()], &[], |_| Ok(bytes));
     for bytes in [text.into(), format!("\u{feff}{text}").into(), little.clone(), big] {
         let Ok(Command::Serve(settings)) = file(bytes) else { panic!() };

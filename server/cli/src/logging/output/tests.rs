@@ -24,7 +24,8 @@ fn read(mut pipe: PipeReader) -> Vec<String> {
 
 /// Asserts that `lines` are whole, in order, and end with the newest of [`MANY`], and returns how many were reported lost.
 fn complete(lines: &[String]) -> usize {
-    let (mut next, mut lost) = (0, 0);
+    let mut next = 0;
+    let mut lost = 0;
     for text in lines {
         match text.strip_prefix("lost ") {
             Some(count) => {

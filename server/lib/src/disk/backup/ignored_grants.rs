@@ -30,7 +30,8 @@ pub fn drop_permissions(role: &mut authpb::Role, warnings: &mut Vec<String>) {
 /// Drops the role `root` from `user` if etcd would not find it: etcd uses a binary search, and expects the list to be
 /// sorted.
 pub fn drop_root_role(user: &mut authpb::User, warnings: &mut Vec<String>) {
-    let (mut low, mut high) = (0, user.roles.len());
+    let mut low = 0;
+    let mut high = user.roles.len();
     while low < high {
         let middle = low.midpoint(high);
         (low, high) = if user.roles[middle].as_str() < ROOT { (middle + 1, high) } else { (low, middle) };

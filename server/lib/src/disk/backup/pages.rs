@@ -31,7 +31,8 @@ pub(crate) struct Pages<'a> {
 impl<'a> Pages<'a> {
     /// Begins a file, which has the bucket `extra` in addition to etcd's.
     pub fn new(state: &'a State, values: &'a ValueReader, layout: Layout, extra: Option<(&'static str, Rows)>) -> Self {
-        let (store, mut writer) = (&state.store, Writer::new(layout));
+        let store = &state.store;
+        let mut writer = Writer::new(layout);
         // etcd would keep renewing a lease by its remaining TTL, unless it runs with lease checkpoints.
         let lease = |id: i64, ttl| (id.to_be_bytes().into(), schema::Lease { id, ttl, remaining: 0 }.encode_to_vec());
         let leases = store.lease_records().map(|it| lease(it.id.0, it.ttl_seconds)).collect();
@@ -48,7 +49,10 @@ impl<'a> Pages<'a> {
     pub async fn next_pages(&mut self) -> Result<Option<Bytes>, ValueError> {
         let Some(versions) = &mut self.versions else { return Ok(None) };
         versions.scan(self.store, usize::MAX);
-        let (mut rows, mut places, mut bytes, mut encoded) = (Vec::new(), Vec::new(), 0, Vec::new());
+        let mut rows = Vec::new();
+        let mut places = Vec::new();
+        let mut bytes = 0;
+        let mut encoded = Vec::new();
         while bytes < thresholds::EXPORT_STEP_BYTES.get()
             && let Some(row) = versions.take()
         {

@@ -47,10 +47,14 @@ pub fn store_of(header: Header, leases: impl IntoIterator<Item = LeaseRecord>, r
 
 /// Removes what needs an unreadable value. Returns the keys whose current value is unreadable, in order.
 pub async fn drop_unreadable(store: &mut Store, values: &ValueReader) -> Vec<Key> {
-    let (source, mut floor, mut lost) = (store.clone(), store.compacted(), Vec::new());
+    let source = store.clone();
+    let mut floor = store.compacted();
+    let mut lost = Vec::new();
     let mut rows = with_successors(&source).peekable();
     while rows.peek().is_some() {
-        let (mut group, mut places, mut bytes) = (Vec::new(), Vec::new(), 0);
+        let mut group = Vec::new();
+        let mut places = Vec::new();
+        let mut bytes = 0;
         while let Some((row, successor)) = rows.next_if(|_| bytes < thresholds::EXPORT_STEP_BYTES.get()) {
             if let VersionKind::Put(at) = row.kind {
                 bytes += size_of::<VersionRow>() + at.len as usize;

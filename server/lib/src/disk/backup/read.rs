@@ -60,7 +60,8 @@ impl std::error::Error for Fault {}
 
 /// Verifies the SHA-256 at the end of a snapshot file.
 pub fn verify(file: &dyn Source) -> Result<(), Fault> {
-    let (expected, mut sha) = (checksum(file)?, Sha256::new());
+    let expected = checksum(file)?;
+    let mut sha = Sha256::new();
     hashed_part(file, |bytes| sha.update(bytes))?;
     if expected[..] == sha.finalize()[..] { Ok(()) } else { Err(Fault::Checksum) }
 }
@@ -170,7 +171,9 @@ pub fn rows_from(
 ) -> Result<Vec<(Bytes, Bytes)>, Fault> {
     let (mut reader, buckets) = open(file)?;
     let bucket = buckets.iter().find(|bucket| bucket.name == schema::KEY).expect("`open` has checked it");
-    let (mut rows, mut found, mut bytes) = (reader.rows_from(bucket, start)?, Vec::new(), 0);
+    let mut rows = reader.rows_from(bucket, start)?;
+    let mut found = Vec::new();
+    let mut bytes = 0;
     while !is_enough(found.len(), bytes)
         && let Some((key, value)) = rows.next_row()?
     {
@@ -199,7 +202,8 @@ fn malformed(bucket: &str, key: &Bytes) -> Fault {
 }
 
 fn version(key: &[u8], encoded: Bytes) -> Option<(VersionRow, Bytes)> {
-    let ((main, sub, is_deletion), is_bump) = (schema::revision(key)?, encoded.is_empty());
+    let (main, sub, is_deletion) = schema::revision(key)?;
+    let is_bump = encoded.is_empty();
     let kv = mvccpb::KeyValue::decode(encoded).ok()?;
     let row = VersionRow {
         key: Key::from(&*kv.key),
@@ -242,7 +246,8 @@ impl Contents {
     }
 
     fn take_bucket(&mut self, reader: &mut Reader<'_>, bucket: &Bucket) -> Result<(), Fault> {
-        let (name, mut rows) = (String::from_utf8_lossy(&bucket.name), reader.rows(bucket)?);
+        let name = String::from_utf8_lossy(&bucket.name);
+        let mut rows = reader.rows(bucket)?;
         self.hash = crc32c::crc32c_append(self.hash, &bucket.name);
         while let Some((key, value)) = rows.next_row()? {
             self.hash = crc32c::crc32c_append(crc32c::crc32c_append(self.hash, &key), &value);
@@ -268,8 +273,8 @@ impl Contents {
             (schema::USERS, _) => {
                 // The backup does not record when a password last changed, so use the auth revision, whose bucket has
                 // already been read.
-                let (mut user, now) =
-                    (authpb::User::decode(value).ok().filter(|user| user.name == key)?, self.auth.revision);
+                let mut user = authpb::User::decode(value).ok().filter(|user| user.name == key)?;
+                let now = self.auth.revision;
                 ignored_grants::drop_root_role(&mut user, &mut self.dropped_grants);
                 self.auth.users.push(storepb::User { user: Some(user), added_at: now, logins_from: now });
             }

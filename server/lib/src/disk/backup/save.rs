@@ -141,7 +141,8 @@ impl Backup {
             }
             Next::Versions(versions) if !versions.is_done() => {
                 versions.scan(&self.pinned.0, thresholds::BACKUP_KEYS_PER_TURN.get());
-                let (mut rows, mut bytes) = (Vec::new(), 0);
+                let mut rows = Vec::new();
+                let mut bytes = 0;
                 while bytes < self.context.config.snapshot_piece_bytes
                     && let Some(row) = versions.take()
                 {

@@ -52,7 +52,8 @@ const KEY_BYTES_MAX: usize = 32_768;
 
 /// Whether the request adds a user or role whose name etcd cannot store. etcd exits when it applies such a request.
 pub fn adds_long_name(request: &pb::InternalRaftRequest) -> bool {
-    let (users, roles) = (request.auth_user_add.iter(), request.auth_role_add.iter());
+    let users = request.auth_user_add.iter();
+    let roles = request.auth_role_add.iter();
     users.map(|it| &it.name).chain(roles.map(|it| &it.name)).any(|name| KEY_BYTES_MAX < name.len())
 }
 
@@ -90,7 +91,8 @@ pub fn storage_version(state: &State) -> Option<&'static str> {
 
 /// All buckets except the key and lease buckets.
 pub fn small_buckets(state: &State) -> Vec<(&'static str, Rows)> {
-    let (cluster, auth) = (state.cluster(), stored::to_proto(&state.auth().cloned().unwrap_or_default()));
+    let cluster = state.cluster();
+    let auth = stored::to_proto(&state.auth().cloned().unwrap_or_default());
     let hex = |id: &u64| format!("{id:x}").into_bytes();
     let members = cluster.members.iter().map(|(id, it)| {
         let member = json!({
@@ -129,7 +131,8 @@ pub fn incarnation(record: &Record) -> Rows {
 }
 
 fn meta(state: &State) -> Rows {
-    let ((index, term), configuration) = (state.store.applied(), &state.cluster().configuration);
+    let (index, term) = state.store.applied();
+    let configuration = &state.cluster().configuration;
     let [voters, learners] =
         [&configuration.voters, &configuration.learners].map(|ids| Vec::from_iter(ids.iter().map(|id| id.0)));
     let mut rows = Rows::from([
@@ -150,7 +153,8 @@ fn meta(state: &State) -> Rows {
 pub fn revision(key: &[u8]) -> Option<(Revision, u32, bool)> {
     let (main, rest) = key.split_first_chunk()?;
     let (sub, mark) = rest.strip_prefix(b"_")?.split_first_chunk()?;
-    let (main, sub) = (i64::from_be_bytes(*main), u64::from_be_bytes(*sub).try_into().ok()?);
+    let main = i64::from_be_bytes(*main);
+    let sub = u64::from_be_bytes(*sub).try_into().ok()?;
     (0 <= main && matches!(mark, [] | [to_wire::TOMBSTONE])).then_some((Revision(main), sub, !mark.is_empty()))
 }
 

@@ -93,7 +93,8 @@ fn values_in_wal_order_reach_their_versions_exactly_once() {
     // Each value is its key, and the WAL has them in descending order.
     for (index, key) in (10..).zip([3, 2, 1]) {
         let value = ValueRef { segment: 1, offset: 9 - u32::from(key), len: 1, crc: value_crc(&[key]) };
-        let (key, lease) = (vec![key].into(), LeaseId::NONE);
+        let key = vec![key].into();
+        let lease = LeaseId::NONE;
         let put = Put { key, value, lease, prev_kv: false, ignore_value: false, ignore_lease: false };
         let Ok(_) = state.store.apply(index, 1, &Command::Put(put), &Nothing);
     }

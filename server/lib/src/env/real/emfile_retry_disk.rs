@@ -26,7 +26,8 @@ impl EmfileRetryDisk {
     }
 
     fn retry<T: 'static>(&self, call: impl Fn(&dyn Disk) -> Pending<T> + Send + 'static) -> Pending<T> {
-        let (disk, files) = (Arc::clone(&self.disk), Arc::clone(&self.files));
+        let disk = Arc::clone(&self.disk);
+        let files = Arc::clone(&self.files);
         let mut called = call(&*disk);
         Box::pin(async move {
             loop {

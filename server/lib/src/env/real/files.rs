@@ -74,7 +74,8 @@ fn more_segments(limit: usize) -> usize {
 impl Shares {
     fn of(limit: usize) -> Shares {
         let scaled = |share: usize| if limit < LIMIT_MIN { (share * limit / LIMIT_MIN).max(1) } else { share };
-        let (operators, members) = (scaled(OPERATORS), scaled(MEMBERS));
+        let operators = scaled(OPERATORS);
+        let members = scaled(MEMBERS);
         let reserved = operators + members + OWN + more_segments(limit);
         let clients = limit.saturating_sub(reserved).max(limit / 4).clamp(1, Semaphore::MAX_PERMITS);
         Shares { clients, operators, members }

@@ -56,7 +56,8 @@ impl Secrets for RealSecrets {
     }
 
     fn hash(&self, password: Password) -> BoxFuture<'_, Vec<u8>> {
-        let (cost, salt) = (self.cost, self.random());
+        let cost = self.cost;
+        let salt = self.random();
         Box::pin(self.on_a_thread(move || hash(&password, cost, salt)))
     }
 

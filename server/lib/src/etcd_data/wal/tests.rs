@@ -11,7 +11,8 @@ fn encode(records: &str) -> Vec<u8> {
     let mut wal = Encoder::new(IDS);
     for record in records.split(' ') {
         let (index, term) = record[1..].split_once('@').unwrap();
-        let (index, term) = (index.parse().unwrap(), term.parse().unwrap());
+        let index = index.parse().unwrap();
+        let term = term.parse().unwrap();
         match &record[..1] {
             "e" => wal.push(Record::ENTRY, &Entry { kind: 0, term, index, data: vec![1; 1_500].into() }),
             "s" => wal.push(Record::SNAPSHOT, &SnapshotRecord { index, term, conf_state: None }),
@@ -50,7 +51,8 @@ fn later_records_replace_earlier_ones() {
 
 #[test]
 fn a_torn_last_frame_is_dropped() {
-    let (intact, all) = (encode("e1@1").len(), encode("e1@1 e2@1"));
+    let intact = encode("e1@1").len();
+    let all = encode("e1@1 e2@1");
     for written in (intact..all.len()).filter(|offset| offset % 512 == 0) {
         assert_eq!(read(preallocated(all[..written].to_vec()), false).unwrap(), "1@1 | last 1", "{written}");
     }
@@ -58,7 +60,8 @@ fn a_torn_last_frame_is_dropped() {
 
 #[test]
 fn corruption_and_truncation_are_not_mistaken_for_a_torn_frame() {
-    let (second, all) = (encode("e1@1").len(), encode("e1@1 e2@1 e3@1"));
+    let second = encode("e1@1").len();
+    let all = encode("e1@1 e2@1 e3@1");
     let changed = |change: &dyn Fn(&mut Vec<u8>)| {
         let mut bytes = preallocated(all.clone());
         change(&mut bytes);

@@ -158,8 +158,8 @@ mod tests {
 
     #[test]
     fn who_leads_next_knows_as_much() {
-        let (mut old, mut new) =
-            (Run::new(CompactionRetention::Time(at(100))), Run::new(CompactionRetention::Time(at(100))));
+        let mut old = Run::new(CompactionRetention::Time(at(100)));
+        let mut new = Run::new(CompactionRetention::Time(at(100)));
         assert_eq!(old.until(250).last(), Some(&(200, 101)));
         // The new leader has been sampling as a follower for the same time.
         while new.now < at(250) {
@@ -206,7 +206,8 @@ mod tests {
             CompactionRetention::Time(Duration::MAX),
             revisions(i64::MAX),
         ] {
-            let (mut plan, mut now) = (Plan::new(keep, at(0), 1), at(0));
+            let mut plan = Plan::new(keep, at(0), 1);
+            let mut now = at(0);
             assert!(PAUSE_MIN <= plan.pause());
             for revision in 2..20_000 {
                 now = now.saturating_add(plan.pause());

@@ -250,7 +250,8 @@ impl Deadlines {
     /// Resets a lease to its full TTL. `lease` must have been read from the state after leadership was confirmed for
     /// this renewal.
     pub fn renew(&self, renewing: &Renewing<'_>, lease: &Lease, now: Duration) -> Renewal {
-        let (id, term) = (renewing.id, renewing.term);
+        let id = renewing.id;
+        let term = renewing.term;
         let mut leader_term = self.lock();
         let Some(leader_term) = leader_term.as_mut().filter(|leader_term| leader_term.term == term) else {
             return Renewal::NotLeader;

@@ -18,10 +18,12 @@ fn queued(account: &Arc<Account>, bytes: usize) -> BoxFuture<'static, Reservatio
 #[test]
 fn a_modest_connection_overtakes_a_greedy_one_and_all_bytes_come_back() {
     let budget = Budget::new(16 * UNIT, None);
-    let (greedy, modest) = (budget.account(), budget.account());
+    let greedy = budget.account();
+    let modest = budget.account();
     let all = greedy.try_reserve(Pool::Large, 4 * UNIT).unwrap();
-    let (mut first, abandoned, mut last) =
-        (queued(&greedy, 3 * UNIT), queued(&greedy, UNIT), queued(&modest, 2 * UNIT));
+    let mut first = queued(&greedy, 3 * UNIT);
+    let abandoned = queued(&greedy, UNIT);
+    let mut last = queued(&modest, 2 * UNIT);
     assert!(greedy.contends_for(Pool::Large) && !greedy.contends_for(Pool::Rows));
     drop((abandoned, all));
     assert!((&mut first).now_or_never().is_none());
@@ -53,7 +55,8 @@ fn after_a_stall_new_reservations_overtake_only_a_long_queue() {
 #[test]
 fn a_reservation_larger_than_its_pool_is_not_starved_by_smaller_ones() {
     let budget = Budget::new(16 * UNIT, None);
-    let (large, steady) = (budget.account(), budget.account());
+    let large = budget.account();
+    let steady = budget.account();
     let mut held = steady.try_reserve(Pool::Large, UNIT).unwrap();
     let mut waiting = queued(&large, 6 * UNIT);
     let overtook =
@@ -66,14 +69,16 @@ fn a_reservation_larger_than_its_pool_is_not_starved_by_smaller_ones() {
 #[test]
 fn small_reservations_never_wait_for_large_ones_and_do_not_delay_them() {
     let budget = Budget::new(16 * UNIT, None);
-    let (slow, modest) = (budget.account(), budget.account());
+    let slow = budget.account();
+    let modest = budget.account();
     let all = slow.try_reserve(Pool::Large, 4 * UNIT).unwrap();
     let mut large = queued(&slow, 4 * UNIT);
     assert!((0..1_000).all(|_| modest.try_reserve(Pool::Large, 200_000).is_some()));
     let medium = modest.try_reserve(Pool::Large, 2 * MIB).unwrap();
     let small = Vec::from_iter(std::iter::from_fn(|| modest.try_reserve(Pool::Large, MIB / 4)));
     assert_eq!(small.len(), 4, "a sixteenth of the pool");
-    let (mut next, abandoned) = (queued(&modest, MIB / 4), queued(&modest, MIB / 4));
+    let mut next = queued(&modest, MIB / 4);
+    let abandoned = queued(&modest, MIB / 4);
     drop((small, abandoned));
     let next = (&mut next).now_or_never().unwrap();
     drop(all);
@@ -104,7 +109,8 @@ fn backups_fit_into_a_budget_that_other_clients_have_filled() {
     for (limit, expected) in [(32 * MIB, 1), (128 * MIB, 4), (1024 * MIB, 4)] {
         let budget = Budget::new(limit, None);
         let clients = Vec::from_iter((0..64).map(|_| budget.account()));
-        let (operator, bytes) = (budget.account(), SMALL_BYTES);
+        let operator = budget.account();
+        let bytes = SMALL_BYTES;
         let charge = |client| Vec::from_iter(std::iter::from_fn(|| Account::try_charge(client, bytes)));
         let fill = |pool| Vec::from_iter(std::iter::from_fn(|| clients[0].try_reserve(pool, bytes)));
         let _held = ([Pool::Requests, Pool::Rows, Pool::Large].map(fill), Vec::from_iter(clients.iter().map(charge)));
@@ -146,7 +152,8 @@ fn watchers_shrink_the_pools_but_leave_a_quarter_of_the_budget_to_requests() {
 #[test]
 fn a_full_budget_leaves_each_connection_a_small_response_and_its_fair_share() {
     let budget = Budget::new(16 * MIB, None);
-    let (greedy, modest) = (budget.account(), budget.account());
+    let greedy = budget.account();
+    let modest = budget.account();
     let _pools = [Pool::Small, Pool::Large].map(|pool| greedy.try_reserve(pool, 4 * MIB).unwrap());
     let charges = Vec::from_iter(std::iter::from_fn(|| greedy.try_charge(MIB)));
     assert_eq!(charges.len(), 2, "half of what was free");

@@ -17,7 +17,8 @@ pub const FILES: [&str; 2] = ["incarnation", "incarnation.copy"];
 
 /// Reads the record of a member of this cluster. Also returns whether both files are in order.
 pub async fn read(disk: &dyn Disk, cluster_id: u64) -> io::Result<(Record, bool)> {
-    let (mut copies, mut errors) = (Vec::new(), Vec::new());
+    let mut copies = Vec::new();
+    let mut errors = Vec::new();
     for name in FILES {
         match small_file::read::<Incarnation>(disk, name).await {
             Ok(copy) => copies.push(copy.filter(|copy| copy.cluster_id == cluster_id)),
@@ -37,7 +38,8 @@ pub async fn read(disk: &dyn Disk, cluster_id: u64) -> io::Result<(Record, bool)
 
 /// Stores the record durably.
 pub async fn write(disk: &dyn Disk, record: &Record) -> io::Result<()> {
-    let (bytes, mut is_new) = (small_file::encode(&record.stored().encode_to_vec()), false);
+    let bytes = small_file::encode(&record.stored().encode_to_vec());
+    let mut is_new = false;
     for name in FILES {
         let file = disk.open(name, OpenMode::Create).await?;
         is_new |= file.len().await? == 0;
@@ -58,8 +60,8 @@ mod tests {
         let disk = evenkeel_storage::real::RealDisk::open(dir.path().join("member"), true).unwrap();
         let corrupt =
             async |name| disk.open(name, OpenMode::Write).await.unwrap().write_at(9, "x".into()).await.unwrap();
-        let (record, read) =
-            (Record::bootstrapped(CLUSTER).with_founder(1, 5 << 32), async || super::read(&disk, CLUSTER).await);
+        let record = Record::bootstrapped(CLUSTER).with_founder(1, 5 << 32);
+        let read = async || super::read(&disk, CLUSTER).await;
         assert_eq!(read().await.unwrap(), (Record::unknown(CLUSTER), true));
         for name in FILES {
             write(&disk, &record).await.unwrap();

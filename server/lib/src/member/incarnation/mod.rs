@@ -61,7 +61,8 @@ fn trailer(record: &Record) -> Vec<u8> {
 
 impl Incarnation {
     pub(super) fn new(record: Record) -> Incarnation {
-        let (trailer, samples) = (trailer(&record), Default::default());
+        let trailer = trailer(&record);
+        let samples = Default::default();
         let current = Mutex::new(Current {
             record,
             trailer,
@@ -100,7 +101,8 @@ impl Incarnation {
 
     /// Appends the trailer to an envelope. Until all members have agreed on an incarnation, it only names the origin.
     pub fn append_trailer(&self, to: NodeId, envelope: Bytes) -> Bytes {
-        let (mut envelope, current) = (Vec::from(envelope), self.current());
+        let mut envelope = Vec::from(envelope);
+        let current = self.current();
         envelope.extend_from_slice(&current.trailer);
         if !current.record.is_unknown() && current.samples.0.contains(&to) {
             envelope.extend_from_slice(&current.samples.1);
@@ -210,7 +212,8 @@ async fn write(context: &Context, record: &Record) -> io::Result<()> {
 pub fn report_mismatch(context: &Context, peer: u64, theirs: &Record) {
     context.metrics.incarnation_mismatches.inc();
     context.incarnation.mismatch.notify_one();
-    let (mut current, now) = (context.incarnation.current(), context.now());
+    let mut current = context.incarnation.current();
+    let now = context.now();
     if current.next_log <= now {
         current.next_log = now + LOG_INTERVAL;
         tracing::error!(

@@ -27,7 +27,8 @@ impl Cluster {
 
     /// Returns the probes that were sent, with their receivers.
     fn run(&mut self, ticks: u32) -> Vec<(NodeId, LinkProbe)> {
-        let (mut sent, size) = (Vec::new(), self.members.len());
+        let mut sent = Vec::new();
+        let size = self.members.len();
         for from in (0..ticks).flat_map(|_| 0..size) {
             let is_old = self.old == Some(from);
             for (to, probe) in if is_old { Vec::new() } else { self.members[from].tick((from != 0).then_some(Term(2))) }

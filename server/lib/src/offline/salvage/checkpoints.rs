@@ -67,7 +67,8 @@ impl Checkpoints {
                 "{name} belongs to another member than the newest checkpoint; separate them in a copy"
             ));
         }
-        let (state, is_needed) = (confirmed(&file), self.bases.is_empty());
+        let state = confirmed(&file);
+        let is_needed = self.bases.is_empty();
         if is_needed && (state.is_none() || !file.is_intact) {
             self.problems.push(format!("{}: corrupt", file.file));
         }
@@ -94,7 +95,8 @@ impl Checkpoints {
 
     /// Adds the intact deltas whose predecessors are lost.
     async fn add_remaining_deltas(&mut self, disk: &Arc<dyn Disk>) -> Result<(), CheckpointError> {
-        let (newest, may_be_stale) = (self.bases.last().map(Base::index), may_have_stale_deltas(&**disk).await?);
+        let newest = self.bases.last().map(Base::index);
+        let may_be_stale = may_have_stale_deltas(&**disk).await?;
         for index in deltas(&**disk).await?.into_iter().filter(|index| newest < Some(*index)) {
             let file = Remains::read_delta(&**disk, index).await?;
             let Some(header) = file.header.filter(|header| file.is_intact && self.is_own(*header)) else { continue };

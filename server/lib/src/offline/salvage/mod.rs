@@ -167,7 +167,8 @@ impl Attempt {
         }
         replay.finish().await?;
         let Replay { mut state, report, may_need_auth, .. } = replay;
-        let (mut report, unfiltered) = (Report { problems, ..report }, state.store.clone());
+        let mut report = Report { problems, ..report };
+        let unfiltered = state.store.clone();
         let keys = partial::drop_unreadable(&mut state.store, &values).await;
         let lost = partial::current(&unfiltered).filter(|row| keys.binary_search(&row.key).is_ok()).collect();
         if state.store.version_count() < unfiltered.version_count() {
@@ -189,7 +190,8 @@ impl Attempt {
         checkpoints: &Checkpoints,
         options: Options,
     ) -> Result<(), String> {
-        let (auth, may_need_auth) = (self.salvaged.state.auth().map(|auth| Auth::clone(auth)), self.may_need_auth);
+        let auth = self.salvaged.state.auth().map(|auth| Auth::clone(auth));
+        let may_need_auth = self.may_need_auth;
         let mut bases = checkpoints.bases.iter().rev().skip(1).map(Some).chain([None]);
         while let Some(first_lost) = self.lost.iter().map(|row| row.main).min() {
             let base = bases.find(|base| base.is_none_or(|base| base.state.store.revision() < first_lost));

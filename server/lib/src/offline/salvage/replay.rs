@@ -61,7 +61,8 @@ impl<'a> Replay<'a> {
         // The checkpoint may be a Raft snapshot that has replaced the log, without a readable marker.
         let is_replaced = entries.first().is_some_and(|it| it.position.index == last.index && it.position != last);
         let replaced = if is_replaced { 1 + entries[1..].iter().take_while(|it| !it.follows_gap).count() } else { 0 };
-        let (entries, assumed) = (&entries[replaced..], BTreeMap::new());
+        let entries = &entries[replaced..];
+        let assumed = BTreeMap::new();
         Replay {
             state,
             report,
@@ -277,7 +278,8 @@ impl<'a> Replay<'a> {
 
     /// Returns `None` if the command needs a lost value.
     async fn execute(&mut self, mut command: Command) -> Option<Outcome> {
-        let (store, mut memory) = (&mut self.state.store, Memory::new(self.values, Purpose::PassOn));
+        let store = &mut self.state.store;
+        let mut memory = Memory::new(self.values, Purpose::PassOn);
         let (index, term) = store.applied();
         loop {
             match (store.apply(index + 1, term, &command, &memory), &mut command) {

@@ -80,7 +80,8 @@ impl Receiver {
 
     /// Handles a received chunk.
     pub fn chunk(&mut self, from: NodeId, chunk: pb::SnapshotChunk) {
-        let (id, now) = ((from, chunk.transfer), self.context.now());
+        let id = (from, chunk.transfer);
+        let now = self.context.now();
         // Drop chunks that cannot be stored. The sender retransmits, and eventually abandons the transfer.
         if PIECE_BYTES_MAX < chunk.data.len() || self.context.space.room() == FreeSpace::None {
             return;
@@ -196,7 +197,8 @@ impl Task {
         let began = self.context.now();
         let mut counted = Some(self.context.metrics.snapshots_received.begin(self.from.0, began));
         while let Some(first) = queue.recv().await {
-            let (meta, mut term) = (first.meta.clone().unwrap_or_default(), first.term);
+            let meta = first.meta.clone().unwrap_or_default();
+            let mut term = first.term;
             self.arrived(first);
             while let Ok(more) = queue.try_recv() {
                 term = term.max(more.term);
@@ -237,7 +239,8 @@ impl Task {
 
     /// Decodes and stores the chunks that are next in sequence.
     async fn store_chunks(&mut self, meta: &pb::SnapshotMeta, term: u64) -> Result<(), String> {
-        let (mut bytes, mut last) = (0, false);
+        let mut bytes = 0;
+        let mut last = false;
         while let Some(piece) = self.assembly.pop() {
             bytes += piece.data.len();
             last = piece.last;

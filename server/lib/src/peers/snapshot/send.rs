@@ -104,7 +104,9 @@ impl Transfers {
         let (answers, queue) = mpsc::channel(ANSWER_QUEUE);
         self.running.lock().expect("not poisoned").insert(to, Running { transfer, index, answers });
         self.context.observe(Event::SnapshotBegun { to, index });
-        let (context, transfers, heard) = (self.context.clone(), self.clone(), self.context.now());
+        let context = self.context.clone();
+        let transfers = self.clone();
+        let heard = self.context.now();
         tokio::spawn(async move {
             let (state, hold) = transfers.shared.held_state();
             let (index, term) = state.store.applied();
@@ -112,7 +114,9 @@ impl Transfers {
             let meta = SnapshotMeta { index: Index(index), term: Term(term), configuration };
             let limits = context.config.limits;
             let window = Window::new(limits.snapshot_pieces, limits.snapshot_bytes);
-            let (receiver, done, retry) = (None, false, Retry::AtOnce);
+            let receiver = None;
+            let done = false;
+            let retry = Retry::AtOnce;
             let sender =
                 Sender { context, transfers, to, transfer, meta, window, answers: queue, receiver, heard, done, retry };
             sender.run(state, hold).await;
@@ -187,7 +191,9 @@ enum Retry {
 
 impl Sender {
     async fn run(mut self, state: State, hold: Hold) {
-        let (to, index, state) = (self.to, self.meta.index, self.transfers.shared.drop_off_thread(state));
+        let to = self.to;
+        let index = self.meta.index;
+        let state = self.transfers.shared.drop_off_thread(state);
         failpoint!(self.context, "snapshot.before_send");
         let store_bytes = state.store.live_bytes();
         tracing::info!(snapshot_index = index.0, remote_peer_id = %to, store_bytes, "sending database snapshot");
@@ -239,7 +245,8 @@ impl Sender {
         // Encode at the cluster version, not at this member's, because the receiver may run an older release.
         let level = state.cluster().level();
         mutant!(config.mutants, SnapshotAtOwnLevel => let level = config.release);
-        let (clock, mutants) = (self.context.env.clock.clone(), config.mutants);
+        let clock = self.context.env.clock.clone();
+        let mutants = config.mutants;
         let is_in_wal_order = self.transfers.may_use_wal_order();
         let records: Box<dyn Iterator<Item = Record<'_>> + Send> = match is_in_wal_order {
             true => Box::new(records::in_wal_order(state, level, &*clock, mutants)),
@@ -258,7 +265,8 @@ impl Sender {
             let now = self.context.now();
             if report_at <= now {
                 report_at = now + PROGRESS_INTERVAL;
-                let (bytes, store_bytes) = (stream.offset, state.store.live_bytes());
+                let bytes = stream.offset;
+                let store_bytes = state.store.live_bytes();
                 tracing::info!(remote_peer_id = %self.to, bytes, store_bytes, "still sending database snapshot");
             }
             if self.heard + STALL_MAX <= now {
@@ -291,7 +299,8 @@ impl Sender {
 
     /// Keeps retransmitting the chunks in the window, which need no hold, until the receiver responds or the pause ends.
     async fn await_receiver(&mut self) {
-        let (heard, end) = (self.heard, self.context.now() + SILENCE_PAUSE);
+        let heard = self.heard;
+        let end = self.context.now() + SILENCE_PAUSE;
         while self.heard == heard && self.context.now() < end {
             if self.advance(self.context.now()).await.is_err() {
                 return;

@@ -37,7 +37,8 @@ pub struct Stream<'a, I> {
 
 impl<'a, I: Iterator<Item = Record<'a>>> Stream<'a, I> {
     pub fn new(records: I, index: Index, piece_bytes: usize) -> Stream<'a, I> {
-        let (ahead, encoder) = (VecDeque::new(), Some(BlockEncoder::new(index.0)));
+        let ahead = VecDeque::new();
+        let encoder = Some(BlockEncoder::new(index.0));
         Stream {
             records: records.fuse(),
             ahead,
@@ -60,7 +61,9 @@ impl<'a, I: Iterator<Item = Record<'a>>> Stream<'a, I> {
     }
 
     fn some_records(&mut self) -> Batch<'a> {
-        let (mut records, mut places, mut bytes) = (Vec::new(), Vec::new(), 0);
+        let mut records = Vec::new();
+        let mut places = Vec::new();
+        let mut bytes = 0;
         while bytes < self.piece_bytes
             && records.len() < thresholds::SNAPSHOT_RECORDS.get()
             && let Some(record) = self.records.next()
@@ -98,7 +101,8 @@ impl<'a, I: Iterator<Item = Record<'a>>> Stream<'a, I> {
         }
         tokio::task::yield_now().await;
         let data = self.ready.split_to(self.piece_bytes.min(self.ready.len())).freeze();
-        let (offset, last) = (self.offset, self.encoder.is_none() && self.ready.is_empty());
+        let offset = self.offset;
+        let last = self.encoder.is_none() && self.ready.is_empty();
         self.offset += data.len() as u64;
         Ok(Some(Chunk { offset, data, last }))
     }

@@ -155,7 +155,9 @@ impl Window {
     /// offsets in `held`. Acknowledgments of unsent chunks are ignored. Returns whether there was progress.
     pub fn acknowledged(&mut self, received: u64, held: &[u64], now: Duration) -> bool {
         // The latest sending times of chunks that have certainly arrived, and of retransmissions that may have.
-        let (mut news, mut newest, mut doubtful) = (false, Duration::ZERO, Duration::ZERO);
+        let mut news = false;
+        let mut newest = Duration::ZERO;
+        let mut doubtful = Duration::ZERO;
         while let Some(taken) = self.under_way.pop_front_if(|oldest| oldest.piece.end() <= received && 0 < oldest.sent)
         {
             if taken.sent == 1 && !taken.held {
@@ -184,7 +186,8 @@ impl Window {
         let margin = self.round_trip / 4;
         // If the acknowledgment may be for the first copy of a chunk, a large window may still be in transit. Only its
         // last chunk is then retransmitted, and the acknowledgment of that one shows which others are missing.
-        let (mut budget, mut is_last) = (DOUBTFUL_BYTES_MAX, true);
+        let mut budget = DOUBTFUL_BYTES_MAX;
+        let mut is_last = true;
         for open in self.under_way.iter_mut().rev().filter(|open| 0 < open.sent && !open.held) {
             open.due |= open.sent_at + margin < newest;
             if open.sent_at + margin < doubtful {
@@ -263,7 +266,8 @@ mod tests {
     fn silence_is_met_with_the_oldest_piece_ever_more_rarely() {
         let mut window = window(3);
         assert_eq!(due(&mut window, at(0)).len(), 3);
-        let (mut now, mut pauses) = (at(0), Vec::new());
+        let mut now = at(0);
+        let mut pauses = Vec::new();
         for _ in 0..5 {
             let Next::Wait(until) = window.next(now) else { panic!("nothing is due") };
             pauses.push((until - now).as_millis());
@@ -313,7 +317,8 @@ mod tests {
 
     #[test]
     fn a_large_lost_window_is_sent_again_once_its_last_piece_shows_the_gap() {
-        let (mut window, size) = (Window::new(16, 4 << 20), 256 << 10);
+        let mut window = Window::new(16, 4 << 20);
+        let size = 256 << 10;
         for place in 0..4 {
             window.push(Chunk { offset: place * size, data: vec![0; size as usize].into(), last: place == 3 });
         }
@@ -331,8 +336,12 @@ mod tests {
         let data = Bytes::from(vec![0; 256 << 10]);
         let size = data.len() as u64;
         for millis_per_chunk in [100, 640, 1_300, 2_000] {
-            let (mut window, mut link) = (Window::new(16, 4 << 20), VecDeque::new());
-            let (mut made, mut sent, mut received, mut millis) = (0, 0, 0, 0);
+            let mut window = Window::new(16, 4 << 20);
+            let mut link = VecDeque::new();
+            let mut made = 0;
+            let mut sent = 0;
+            let mut received = 0;
+            let mut millis = 0;
             while received < CHUNKS * size {
                 while window.has_room() && made < CHUNKS {
                     window.push(Chunk { offset: made * size, data: data.clone(), last: made + 1 == CHUNKS });
@@ -358,9 +367,12 @@ mod tests {
     fn everything_arrives_once_and_in_order_whatever_the_network_does() {
         for pattern in 0..200u64 {
             let mut draw = crate::util::random::Generator::seed_from_u64(pattern);
-            let (mut window, mut assembly) = (Window::new(16, 1_000), ReorderBuffer::new(16, 2_000));
+            let mut window = Window::new(16, 1_000);
+            let mut assembly = ReorderBuffer::new(16, 2_000);
             let mut network: Vec<Chunk> = Vec::new();
-            let (mut made, mut got, mut now) = (0u64, Vec::new(), at(0));
+            let mut made = 0u64;
+            let mut got = Vec::new();
+            let mut now = at(0);
             while got.len() < 600 {
                 now += at(20);
                 while window.has_room() && made < 60 {

@@ -39,7 +39,8 @@ pub(super) fn fetch_keys(shared: &Shared, entries: &[Entry]) -> usize {
     if FETCHED_KEYS_MIN <= entries.len() {
         let payloads = || entries.iter().take(FETCHED_KEYS_MAX).filter_map(data);
         std::hint::black_box(payloads().fold(0, |all, data| all ^ data.first().unwrap_or(&0)));
-        let (mut keys, mut found) = ([&[][..]; FETCHED_KEYS_MAX], 0);
+        let mut keys = [&[][..]; FETCHED_KEYS_MAX];
+        let mut found = 0;
         for key in payloads().filter_map(first_key) {
             (keys[found], found) = (key, found + 1);
         }
@@ -76,7 +77,8 @@ mod tests {
 
     #[test]
     fn the_key_of_a_write_is_found_and_no_cut_entry_is_a_trouble() {
-        let (key, none) = (|| "k".into(), pb::InternalRaftRequest::default);
+        let key = || "k".into();
+        let none = pb::InternalRaftRequest::default;
         let compare = pb::Compare { key: key(), target: pb::compare::CompareTarget::Mod.into(), ..Default::default() };
         let put = Some(pb::PutRequest { key: key(), value: "v".into(), ..Default::default() });
         let delete_range = Some(pb::DeleteRangeRequest { key: key(), ..Default::default() });

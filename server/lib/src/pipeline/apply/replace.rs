@@ -15,8 +15,9 @@ use crate::state::values::Pin;
 impl Applier {
     pub(super) async fn install(&mut self, received: ReceivedSnapshot, start: Option<LogStart>) {
         failpoint!(self.context, "apply.before_install");
-        let (index, revision, state_hash) =
-            (received.meta.index, received.state.store.revision().0, received.state.content_hash());
+        let index = received.meta.index;
+        let revision = received.state.store.revision().0;
+        let state_hash = received.state.content_hash();
         let term = received.meta.term;
         let unused = self.replace(received);
         self.context.observe(Event::StateReplaced { index, revision, state_hash });
@@ -35,8 +36,9 @@ impl Applier {
     /// Replaces a corrupt state in memory. Until the integrity task has written a checkpoint, a restart loads the
     /// corrupt state, so its segments are kept until then.
     pub(super) fn repair(&self, received: ReceivedSnapshot) {
-        let (index, revision, state_hash) =
-            (received.meta.index, received.state.store.revision().0, received.state.content_hash());
+        let index = received.meta.index;
+        let revision = received.state.store.revision().0;
+        let state_hash = received.state.content_hash();
         // If the indexes differ, the core has installed a snapshot at this index, and the WAL task is still processing
         // it.
         if index == self.shared.applied_index() {

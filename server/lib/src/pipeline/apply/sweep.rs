@@ -61,10 +61,12 @@ impl Applier {
     /// Runs one sweep step if needed. Even during a pause, it removes twice the number of versions that the last batch
     /// created, so the sweep keeps up with any write load.
     pub(super) fn sweep(&mut self) {
-        let (context, metrics, written) =
-            (&self.context, &self.context.metrics, self.written.swap(0, Ordering::Relaxed));
+        let context = &self.context;
+        let metrics = &self.context.metrics;
+        let written = self.written.swap(0, Ordering::Relaxed);
         if !self.shared.is_swept() {
-            let (began, pacing) = (context.now(), &mut self.pacing);
+            let began = context.now();
+            let pacing = &mut self.pacing;
             let is_paused = began < pacing.pause_ends_at;
             if is_paused && written == 0 {
                 return;

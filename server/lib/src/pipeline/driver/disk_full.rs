@@ -120,7 +120,8 @@ impl DiskFull {
         let configuration = raft.configuration();
         let voters = configuration.voters.union(&configuration.outgoing).copied();
         let lacks_space = |voter| {
-            let (context, peer_rpcs) = (self.context.clone(), self.peer_rpcs.clone());
+            let context = self.context.clone();
+            let peer_rpcs = self.peer_rpcs.clone();
             async move {
                 let answer = peer_rpcs.ask(&context, voter, Question::Versions(Default::default())).await;
                 matches!(answer, Ok(Answer::VersionsTold(told)) if !told.has_space)

@@ -328,7 +328,9 @@ impl Handover {
         }
         self.leadership.retry = Some((reason, at.now + self.retry_interval(reason)));
         if action.is_none() && !std::mem::replace(&mut self.leadership.has_logged_staying, true) {
-            let (label, waits, tolerated) = (reason.texts().0, view.longest_waits(), view.tolerated);
+            let label = reason.texts().0;
+            let waits = view.longest_waits();
+            let tolerated = view.tolerated;
             tracing::info!(
                 reason = label,
                 ?waits,

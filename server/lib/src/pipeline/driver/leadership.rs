@@ -23,7 +23,8 @@ impl Driver {
     pub(super) fn review_leadership(&mut self) {
         self.completed(); // The process itself may have been paused, and not the disk.
         let now = self.context.now();
-        let (disk_delay, disk_wait) = (self.writes.delay(now, SLOW_FOR / 2), self.writes.waited(now));
+        let disk_delay = self.writes.delay(now, SLOW_FOR / 2);
+        let disk_wait = self.writes.waited(now);
         self.consensus.publish_disk_delay(self.writes.delay(now, Duration::MAX));
         self.raft.set_candidacy(self.handover.candidacy(&self.raft));
         let moment = Moment { raft: &self.raft, contacts: self.roster.contacts(), now, disk_delay, disk_wait };

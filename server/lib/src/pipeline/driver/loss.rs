@@ -133,7 +133,8 @@ impl Loss {
         let Some(inquiry) = &mut self.inquiry else {
             if raft.soft_state().leader.is_none() && self.next_inquiry <= now {
                 let (reply, inquiry) = oneshot::channel();
-                let (context, voters) = (self.context.clone(), self.awaited_voters(raft, roster));
+                let context = self.context.clone();
+                let voters = self.awaited_voters(raft, roster);
                 self.inquiry = Some(inquiry);
                 tokio::spawn(async move { _ = reply.send(ask_twice(&context, &voters, missing).await) });
             }

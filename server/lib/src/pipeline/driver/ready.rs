@@ -150,7 +150,8 @@ impl Driver {
 
     /// Drops received snapshots that the core has moved past and will never install.
     fn drop_passed_snapshots(&mut self) {
-        let (committed, writing) = (self.raft.committed(), self.raft.pending_snapshot());
+        let committed = self.raft.committed();
+        let writing = self.raft.pending_snapshot();
         self.received.retain(|received| writing == Some(&received.meta) || committed < received.meta.index);
         if RECEIVED_MAX < self.received.len() {
             self.received.remove(0);

@@ -33,12 +33,15 @@ pub(super) struct PositionReport {
 
 impl PositionReport {
     pub(super) fn new(parts: &Parts<'_>, locations: &Arc<PayloadLocations>) -> PositionReport {
-        let (context, shared) = (parts.context.clone(), parts.shared.clone());
+        let context = parts.context.clone();
+        let shared = parts.shared.clone();
         PositionReport { context, shared, locations: locations.clone(), reported: None }
     }
 
     pub(super) fn tick(&mut self, raft: &Raft) {
-        let (metrics, last, soft_state) = (&self.context.metrics, raft.last_position(), raft.soft_state());
+        let metrics = &self.context.metrics;
+        let last = raft.last_position();
+        let soft_state = raft.soft_state();
         let gauge = |number: u64| i64::try_from(number).unwrap_or(i64::MAX);
         metrics.log_last_term.set(gauge(last.term.0));
         metrics.log_last_index.set(gauge(last.index.0));
@@ -57,7 +60,8 @@ impl PositionReport {
         let (state, hold) = self.shared.held_state();
         let entry = |index| {
             let Some(entry) = raft.entry(index) else {
-                let (term, payload) = (raft.term_at(index)?, self.locations.evicted_at(index)?);
+                let term = raft.term_at(index)?;
+                let payload = self.locations.evicted_at(index)?;
                 let entry = Entry { term, index, payload: Payload::Data(Arc::default()) };
                 return Some((entry, wanted(&payload).place, Some(payload)));
             };
@@ -68,7 +72,9 @@ impl PositionReport {
         let is_durable = last.index <= raft.persisted();
         let unapplied = (state.store.applied().0 + 1..=last.index.0).map(Index);
         let entries: Vec<Unapplied> = unapplied.map(entry).collect::<Option<_>>().filter(|_| is_durable)?;
-        let (context, shared, term) = (self.context.clone(), self.shared.clone(), raft.soft_state().term);
+        let context = self.context.clone();
+        let shared = self.shared.clone();
+        let term = raft.soft_state().term;
         tokio::spawn(async move {
             let cluster = logged(state.members(), entries.iter().map(|(entry, ..)| entry)).last().unwrap_or_default();
             let members: Vec<String> = cluster.members.keys().map(|id| format!("{id:x}")).collect();

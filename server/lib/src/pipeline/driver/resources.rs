@@ -8,8 +8,11 @@ use crate::member::resources::Usage;
 
 impl Driver {
     pub(super) fn publish_resources(&self) {
-        let (raft, held, config) = (&self.raft, self.raft.held(), &self.context.config);
-        let (limits, entry_bytes) = (&config.limits, config.max_request_bytes + REQUEST_OVERHEAD_BYTES);
+        let raft = &self.raft;
+        let held = self.raft.held();
+        let config = &self.context.config;
+        let limits = &config.limits;
+        let entry_bytes = config.max_request_bytes + REQUEST_OVERHEAD_BYTES;
         let (parked, parked_bytes) = self.parking.size();
         let entries_after = |index: Index| (raft.last_index().0 - index.0) as usize;
         let usage = [

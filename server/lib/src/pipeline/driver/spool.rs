@@ -79,8 +79,11 @@ impl Spool {
         let locations = Vec::from_iter(evicted.iter().map(|(_, payload)| wanted(payload).place));
         let pins = evicted.last().map(|(last, _)| (*last, parts.shared.values().pin(&locations))).into_iter().collect();
         let bytes = locations.iter().map(|location| u64::from(location.len)).sum();
-        let (places, (delayed, writing, reading, is_paused)) = (evicted.into(), Default::default());
-        let (context, shared, stored) = (parts.context.clone(), parts.shared.clone(), parts.stored.clone());
+        let places = evicted.into();
+        let (delayed, writing, reading, is_paused) = Default::default();
+        let context = parts.context.clone();
+        let shared = parts.shared.clone();
+        let stored = parts.stored.clone();
         Spool { context, shared, stored, places, pins, bytes, delayed, writing, reading, is_paused }
     }
 
@@ -144,7 +147,9 @@ impl Spool {
         }
         mutant!(config.mutants, NoSpool => return);
         let excess = BATCH_BYTES.min(raft.log_bytes() - config.raft_log_bytes);
-        let (mut batch, mut bytes, last) = (Vec::new(), 0, raft.applied().min(raft.submitted()));
+        let mut batch = Vec::new();
+        let mut bytes = 0;
+        let last = raft.applied().min(raft.submitted());
         for index in (raft.last_evicted().next().0..=last.0).map(Index) {
             if let Payload::Data(data) = &raft.entry(index).expect("it is after the evicted entries").payload
                 && !data.is_empty()
@@ -228,7 +233,9 @@ impl Spool {
                 self.pins.push_back((upto, pin));
                 raft.evict(upto);
                 if before.div_ceil(REPORT_BYTES) < self.bytes.div_ceil(REPORT_BYTES) {
-                    let (bytes, limit_bytes, entries) = (self.bytes, self.limit_bytes(), self.places.len());
+                    let bytes = self.bytes;
+                    let limit_bytes = self.limit_bytes();
+                    let entries = self.places.len();
                     tracing::info!(bytes, limit_bytes, entries, "spooling entries for a snapshot receiver");
                 }
             }

@@ -80,7 +80,8 @@ impl Leader {
     /// The one behind says that it holds nothing.
     fn is_told_of_emptiness(&mut self) {
         self.sent.clear();
-        let (hint_index, hint_term) = (Index(0), Term(0));
+        let hint_index = Index(0);
+        let hint_term = Term(0);
         let prev_index = Index(0);
         self.hears(BEHIND, Body::AppendRejected { prev_index, hint_index, hint_term, needs_snapshot: true });
         self.settle();

@@ -82,7 +82,8 @@ impl Converter {
     /// Appends JSON to `out` until it has `most` bytes or the input is used up. Returns whether the message is complete.
     pub fn write(&mut self, out: &mut Vec<u8>, most: usize) -> Result<bool, Status> {
         while let Some(object) = self.objects.last_mut() {
-            let (left, before) = (object.end.saturating_sub(self.offset), self.input.len());
+            let left = object.end.saturating_sub(self.offset);
+            let before = self.input.len();
             if !object.is_open && left <= before.min(thresholds::JSON_WHOLE_BYTES.get()) {
                 json::write(&object.descriptor, self.input.split_to(left), out)?;
                 self.objects.pop();
@@ -106,7 +107,8 @@ impl Converter {
 
     /// Converts a scalar field or enters a nested message. Returns false if that needs more input.
     fn write_field(&mut self, out: &mut Vec<u8>) -> Result<bool, Status> {
-        let (object, mut rest) = (self.objects.last_mut().expect("a message is incomplete"), &self.input[..]);
+        let object = self.objects.last_mut().expect("a message is incomplete");
+        let mut rest = &self.input[..];
         let Ok((number, wire_type)) = decode_key(&mut rest) else { return Ok(false) };
         let field = object.descriptor.get_field(number);
         if let Some(field) = &field
@@ -122,7 +124,8 @@ impl Converter {
         if skip_field(wire_type, number, &mut rest, DecodeContext::default()).is_err() {
             return Ok(false);
         }
-        let (encoded, mut text) = (self.input.split_to(self.input.len() - rest.len()), Vec::new());
+        let encoded = self.input.split_to(self.input.len() - rest.len());
+        let mut text = Vec::new();
         let Some(field) = field else { return Ok(true) };
         // A message with only this field gives `{"name":value}` or `{"name":[values]}`, or `{}` for a default value.
         json::write(&object.descriptor, encoded, &mut text)?;
@@ -158,11 +161,14 @@ mod tests {
         let txn = pb::TxnResponse { header, succeeded: true, responses: responses.into() };
         let users = pb::AuthUserListResponse { header, users: ["a:", "", "[b]"].map(String::from).into() };
         for (route, message) in [("kv/txn", txn.encode_to_vec()), ("auth/user/list", users.encode_to_vec())] {
-            let (output, mut at_once) = (super::super::schema::find(route).unwrap().method.output(), Vec::new());
+            let output = super::super::schema::find(route).unwrap().method.output();
+            let mut at_once = Vec::new();
             json::write(&output, message.clone().into(), &mut at_once).unwrap();
             for part_bytes in [7, 1_000, usize::MAX] {
-                let (mut converter, mut text) = (Converter::new(output.clone(), message.len()), Vec::new());
-                let (mut parts, mut most) = (message.chunks(part_bytes), 0);
+                let mut converter = Converter::new(output.clone(), message.len());
+                let mut text = Vec::new();
+                let mut parts = message.chunks(part_bytes);
+                let mut most = 0;
                 while !converter.write(&mut text, most).unwrap() {
                     most = text.len() + 100;
                     if converter.is_starved() {

@@ -48,7 +48,8 @@ impl Reader {
         let charge = || self.account.try_charge(unreserved).ok_or_else(too_many_bytes);
         let _memory = (SMALL_BYTES < unreserved).then(charge).transpose()?;
         let bytes = value.text.len() + item_bytes;
-        let (clock, input) = (&*self.gateway.context.env.clock, self.rpc.method.input());
+        let clock = &*self.gateway.context.env.clock;
+        let input = self.rpc.method.input();
         let parse = if self.gateway.context.config.release == Release::V3_5 { json::parse_as_3_5 } else { json::parse };
         let request = block_in_place(clock, QUICKLY_CONVERTED_BYTES < bytes, || parse(&input, &value.text))?;
         match self.gateway.message_bytes_max() {
@@ -65,7 +66,8 @@ impl Decoder for Reader {
     }
 
     fn next_message(&mut self, has_ended: bool) -> Result<Option<Bytes>, Status> {
-        let (is_unary, most) = (!self.rpc.method.is_client_streaming(), self.gateway.json_bytes_max());
+        let is_unary = !self.rpc.method.is_client_streaming();
+        let most = self.gateway.json_bytes_max();
         match self.values.next()? {
             Some(value) => {
                 self.has_request = true;

@@ -51,7 +51,8 @@ impl Format {
 
     /// Returns the response to a call that has failed. A stream that has begun ends with the body of this response.
     pub fn error_page(self, status: &Status, headers: HeaderMap) -> Response<String> {
-        let (code, http) = (status.code() as i32, http_status(status.code()));
+        let code = status.code() as i32;
+        let http = http_status(status.code());
         let mut error = json!({"code": code, "message": status.message()});
         if self.is_stream {
             // These are the fields of etcd 3.5, which some clients still require.
@@ -93,7 +94,8 @@ impl Writer {
         call_info: &CallInfo,
     ) -> Writer {
         let timer = call_info.deadline.map(|at| context.timer(at.saturating_sub(context.now())));
-        let (account, memory) = (call_info.allowance.account.clone(), Reservation::default());
+        let account = call_info.allowance.account.clone();
+        let memory = Reservation::default();
         Writer { context, account, rpc, format, work: None, timer, headers: Some(headers), message: None, memory }
     }
 
@@ -122,7 +124,8 @@ impl Writer {
 
     /// Returns the next part of the body, or `None` after the last.
     async fn next_part(&mut self) -> Result<Option<(Vec<u8>, Reservation)>, Status> {
-        let ([before, after], mut text) = (self.format.envelope(), Vec::new());
+        let [before, after] = self.format.envelope();
+        let mut text = Vec::new();
         while text.len() < thresholds::JSON_PART_BYTES.get() {
             let Some(message) = self.message.as_mut().filter(|message| !message.is_starved()) else {
                 // The handler may wait for this memory.

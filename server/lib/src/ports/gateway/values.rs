@@ -114,7 +114,8 @@ impl Values {
 pub fn fuzz_requests(route: usize, chunks: &[&[u8]], bytes_max: usize) -> Vec<(Bytes, Vec<u8>)> {
     let input =
         schema::rpcs().values().nth(route % schema::rpcs().len()).expect("the index is in range").method.input();
-    let (mut values, mut requests) = (Values::new(bytes_max), Vec::new());
+    let mut values = Values::new(bytes_max);
+    let mut requests = Vec::new();
     for chunk in chunks {
         values.push(chunk);
         while let Some(value) = values.next().transpose() {
@@ -133,7 +134,8 @@ mod tests {
 
     /// Feeds `body` one byte at a time. Returns the objects, and the code of the error that ended them.
     fn split(body: &str, bytes_max: usize) -> (Vec<String>, Option<tonic::Code>) {
-        let (mut values, mut found) = (Values::new(bytes_max), Vec::new());
+        let mut values = Values::new(bytes_max);
+        let mut found = Vec::new();
         for byte in body.bytes() {
             values.push(&[byte]);
             match values.next() {

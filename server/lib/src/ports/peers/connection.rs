@@ -84,7 +84,8 @@ impl Connection {
 
     /// Begins a call with one request. Returns `None` if the peer accepts no further call.
     pub(super) fn call(&mut self, path: &str, request: &impl Message, response_bytes_max: usize) -> Option<StreamId> {
-        let (stream, request) = (self.open(path, None, response_bytes_max)?, request.encode_to_vec());
+        let stream = self.open(path, None, response_bytes_max)?;
+        let request = request.encode_to_vec();
         self.http2.send_slice(stream, &grpc::prefix(request.len(), false));
         self.http2.send_data(stream, request.into(), true);
         Some(stream)

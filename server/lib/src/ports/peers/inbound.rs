@@ -70,7 +70,8 @@ impl RefusalLog {
     }
 
     fn log(&self, reason: &str) {
-        let (mut logged, now) = (self.logged.lock().expect("not poisoned"), self.clock.monotonic());
+        let mut logged = self.logged.lock().expect("not poisoned");
+        let now = self.clock.monotonic();
         if logged.is_none_or(|at| at + REFUSAL_LOG_INTERVAL <= now) {
             *logged = Some(now);
             tracing::warn!(reason, "rejected connection on peer endpoint");
@@ -191,7 +192,8 @@ impl Receiver {
         frames: impl Stream<Item = Result<Frame, Status>> + Unpin,
     ) -> Result<(), Status> {
         self.contacted.notify_one();
-        let (own, mut stop) = (self.own()?, self.stop.clone());
+        let own = self.own()?;
+        let mut stop = self.stop.clone();
         tokio::select! {
             biased;
             () = PollOnWake::new(async move { _ = stop.wait_for(|stop| *stop).await }) => Ok(()),
@@ -261,7 +263,8 @@ pub(super) fn listener_config(
     inspect: Arc<OnceLock<Arc<dyn Inspect>>>,
     clock: Arc<dyn Clock>,
 ) -> ListenerConfig {
-    let (contacted, refusals) = (receiver.contacted.clone(), RefusalLog::new(clock.clone()));
+    let contacted = receiver.contacted.clone();
+    let refusals = RefusalLog::new(clock.clone());
     let handler = PeerHttpHandler { inspect, contacted, refusals };
     let mut listener_config = ListenerConfig::new(clock, Some(Arc::new(handler)));
     listener_config.router = Some(Box::new(Arc::new(receiver)));

@@ -121,7 +121,8 @@ impl Queue {
     /// Makes a change that may pass the queue to the other stream.
     fn change<T>(&self, change: impl FnOnce(&mut Waiting) -> T) -> T {
         let mut waiting = self.waiting();
-        let (result, wakers) = (change(&mut waiting), std::mem::take(&mut waiting.wakers));
+        let result = change(&mut waiting);
+        let wakers = std::mem::take(&mut waiting.wakers);
         drop(waiting);
         wakers.into_iter().flatten().for_each(Waker::wake);
         result
@@ -139,7 +140,8 @@ impl Stream for Drain {
     type Item = Frame;
 
     fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Frame>> {
-        let (mut waiting, is_reverse) = (self.queue.waiting(), self.reverse.is_some());
+        let mut waiting = self.queue.waiting();
+        let is_reverse = self.reverse.is_some();
         if is_reverse && self.reverse != waiting.reverse {
             return Poll::Ready(None);
         }
@@ -194,7 +196,9 @@ mod tests {
     #[test]
     fn the_newest_reverse_stream_is_used_while_the_own_connection_is_unconfirmed() {
         let queue = Queue::new(Limits { items: 2, bytes: 10 });
-        let (mut own, mut old, mut reverse) = (queue.drain(), queue.reverse(), queue.reverse());
+        let mut own = queue.drain();
+        let mut old = queue.reverse();
+        let mut reverse = queue.reverse();
         assert_eq!(Pin::new(&mut old).poll_next(&mut Context::from_waker(Waker::noop())), Poll::Ready(None));
         drop(old);
         let mut takers = || {

@@ -70,7 +70,8 @@ impl Link {
     pub(super) fn open(peer: Peer, connector: &Arc<dyn Connector>, own: &Own, counters: PeerOut) -> Link {
         let inbox = own.inbox.clone();
         let bulk = Limits { items: thresholds::PEER_QUEUE.get(), bytes: thresholds::PEER_QUEUE_BYTES.get() };
-        let (urgent, bulk) = (Queue::new(URGENT), Queue::new(bulk));
+        let urgent = Queue::new(URGENT);
+        let bulk = Queue::new(bulk);
         let activity = Arc::new(Activity { counters, open: AtomicUsize::new(0) });
         let lane = |queue: &Arc<Queue>, name| {
             let lane = Lane {
@@ -184,7 +185,8 @@ impl Lane {
                 tracing::warn!(%peer, url, lane = self.name, %reason, "lost the connection to a peer");
             }
             self.activity.counters.failures.inc();
-            let (was_direct, has_exited) = (self.queue.set_direct(false), was_up && refused);
+            let was_direct = self.queue.set_direct(false);
+            let has_exited = was_up && refused;
             if was_direct || has_exited || !self.queue.has_reverse() {
                 self.queue.clear();
                 let news = if has_exited { Inbound::Reset { peer } } else { Inbound::Down { peer } };
@@ -217,7 +219,8 @@ impl Lane {
     /// shows that. `heard` has the bytes that it had sent, and when that number was first seen.
     fn end_silent_reverse(&self, heard: &mut (Option<u64>, Duration)) {
         let received = || self.own.metrics.inbound(self.peer.id.0).received_bytes.get();
-        let (bytes, now) = (self.queue.has_reverse().then(received), self.own.clock.monotonic());
+        let bytes = self.queue.has_reverse().then(received);
+        let now = self.own.clock.monotonic();
         if bytes != heard.0 || bytes.is_none() {
             *heard = (bytes, now);
         } else if heard.1 + FIRST_ACK_TIMEOUT <= now {

@@ -110,9 +110,12 @@ impl PeerTransport {
 
 impl Network for PeerTransport {
     fn start(&self, me: NodeId, cluster: u64, inbox: Sender<Inbound>) {
-        let (is_two_way, metrics, arrivals) = (self.is_two_way, self.metrics.clone(), Arc::default());
+        let is_two_way = self.is_two_way;
+        let metrics = self.metrics.clone();
+        let arrivals = Arc::default();
         let refusals = Arc::new(RefusalLog::new(self.clock.clone()));
-        let (clock, mutants) = (self.clock.clone(), self.mutants);
+        let clock = self.clock.clone();
+        let mutants = self.mutants;
         let own = Own { me, cluster, inbox, arrivals, is_two_way, metrics, refusals, clock, mutants };
         assert!(self.own.set(own).is_ok(), "one network serves one member");
         self.state().own = Some(me);
@@ -146,7 +149,8 @@ impl Network for PeerTransport {
     }
 
     fn query(&self, url: String, bytes: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
-        let (connector, clock) = (self.connector.clone(), self.clock.clone());
+        let connector = self.connector.clone();
+        let clock = self.clock.clone();
         self.with_query_timeout(async move {
             link::ask(&*connector, clock, &url, bytes).await.map_err(|error| error.to_string())
         })

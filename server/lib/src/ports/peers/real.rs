@@ -115,8 +115,8 @@ impl Network for RealNetwork {
     fn is_contacted(&self) -> Pin<Box<dyn Future<Output = bool> + Send>> {
         let is_local =
             self.is_direct && self.tls.is_none() && self.addresses().iter().all(|address| address.ip().is_loopback());
-        let (timeout, contacted) =
-            (if is_local { LOCAL_CONTACT_TIMEOUT } else { CONTACT_TIMEOUT }, self.transport.contacted.clone());
+        let timeout = if is_local { LOCAL_CONTACT_TIMEOUT } else { CONTACT_TIMEOUT };
+        let contacted = self.transport.contacted.clone();
         self.open();
         Box::pin(async move { tokio::time::timeout(timeout, contacted.notified()).await.is_ok() })
     }

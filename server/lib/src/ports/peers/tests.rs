@@ -73,7 +73,8 @@ fn envelope(cluster: u64, from: u64, to: u64) -> Bytes {
 
 #[tokio::test]
 async fn messages_arrive_in_order_on_both_lanes_and_both_ways() {
-    let (mut one, mut two) = (end(1, CLUSTER), end(2, CLUSTER));
+    let mut one = end(1, CLUSTER);
+    let mut two = end(2, CLUSTER);
     one.knows(&two);
     two.knows(&one);
     for kind in [MessageKind::Heartbeat, MessageKind::Append] {
@@ -97,7 +98,8 @@ async fn messages_arrive_in_order_on_both_lanes_and_both_ways() {
 
 #[tokio::test]
 async fn a_large_message_passes() {
-    let (one, mut two) = (end(1, CLUSTER), end(2, CLUSTER));
+    let one = end(1, CLUSTER);
+    let mut two = end(2, CLUSTER);
     one.knows(&two);
     let mut bytes = envelope(CLUSTER, 1, 2).to_vec();
     let body = vec![7; 20 << 20];
@@ -128,10 +130,12 @@ async fn arrives(from: &End, to: &mut End, kind: MessageKind, attempts: u32) -> 
 
 #[tokio::test]
 async fn a_member_that_cannot_be_called_receives_on_its_own_connections() {
-    let (silent, foreign) = (std::net::TcpListener::bind("127.0.0.1:0").unwrap(), end(1, CLUSTER + 1));
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let foreign = end(1, CLUSTER + 1);
     let silent = silent.local_addr().unwrap();
     for wrong in [format!("http://{silent}"), format!("https://{silent}"), foreign.url.clone()] {
-        let (mut one, mut two) = (end(1, CLUSTER), end(2, CLUSTER));
+        let mut one = end(1, CLUSTER);
+        let mut two = end(2, CLUSTER);
         connect_one_way(&one, &mut two, wrong.clone()).await;
         for kind in [MessageKind::Heartbeat, MessageKind::Append] {
             assert!(arrives(&two, &mut one, kind, 200).await, "{kind:?} with {wrong}");
@@ -147,7 +151,8 @@ async fn a_member_that_cannot_be_called_receives_on_its_own_connections() {
 #[tokio::test]
 async fn either_member_can_turn_the_reverse_direction_off() {
     for is_on in [[false, true], [true, false]] {
-        let (mut one, mut two) = (end_with(1, CLUSTER, is_on[0]), end_with(2, CLUSTER, is_on[1]));
+        let mut one = end_with(1, CLUSTER, is_on[0]);
+        let mut two = end_with(2, CLUSTER, is_on[1]);
         connect_one_way(&one, &mut two, "https://127.0.0.1:0".into()).await;
         assert!(!arrives(&two, &mut one, MessageKind::Heartbeat, 5).await);
         two.knows(&one);
@@ -157,7 +162,8 @@ async fn either_member_can_turn_the_reverse_direction_off() {
 
 #[tokio::test]
 async fn only_a_member_of_the_cluster_can_subscribe() {
-    let (one, two) = (end(1, CLUSTER), end(2, CLUSTER));
+    let one = end(1, CLUSTER);
+    let two = end(2, CLUSTER);
     two.knows(&one);
     let channel = tonic::transport::Endpoint::from_shared(two.url.clone()).unwrap().connect().await.unwrap();
     let mismatch = Code::FailedPrecondition;
@@ -171,7 +177,8 @@ async fn only_a_member_of_the_cluster_can_subscribe() {
 
 #[tokio::test]
 async fn a_member_that_stops_is_reported_down() {
-    let (mut one, mut two) = (end(1, CLUSTER), end(2, CLUSTER));
+    let mut one = end(1, CLUSTER);
+    let mut two = end(2, CLUSTER);
     one.knows(&two);
     one.network.send(two.id, MessageKind::Heartbeat, envelope(CLUSTER, 1, 2));
     two.message().await;
@@ -181,7 +188,8 @@ async fn a_member_that_stops_is_reported_down() {
 
 #[tokio::test]
 async fn strangers_are_refused() {
-    let (mut one, mut two) = (end(1, CLUSTER), end(2, CLUSTER));
+    let mut one = end(1, CLUSTER);
+    let mut two = end(2, CLUSTER);
     for wrong in
         [envelope(CLUSTER + 1, 1, 2), envelope(CLUSTER, 1, 3), envelope(CLUSTER, 2, 2), Bytes::from_static(b"\x08")]
     {
@@ -196,7 +204,8 @@ async fn strangers_are_refused() {
 
 #[tokio::test]
 async fn a_full_inbox_drops_messages_and_keeps_the_connection() {
-    let (one, mut two) = (end(1, CLUSTER), end(2, CLUSTER));
+    let one = end(1, CLUSTER);
+    let mut two = end(2, CLUSTER);
     one.knows(&two);
     for _ in 0..1_000 {
         one.network.send(two.id, MessageKind::Heartbeat, envelope(CLUSTER, 1, 2));
@@ -252,7 +261,8 @@ fn a_frame_is_an_envelope_with_a_length() {
 
 #[tokio::test]
 async fn a_peer_is_connected_only_while_it_acknowledges() {
-    let (one, two) = (end(1, CLUSTER), end(2, CLUSTER));
+    let one = end(1, CLUSTER);
+    let two = end(2, CLUSTER);
     let proxy = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     one.network.set_peers(vec![Peer { id: two.id, urls: vec![format!("http://{}", proxy.local_addr().unwrap())] }]);
     let becomes = async |is_connected| {
@@ -276,7 +286,8 @@ async fn a_peer_is_connected_only_while_it_acknowledges() {
 
 #[tokio::test]
 async fn the_peer_port_names_the_cause_if_a_proxy_has_turned_a_stream_into_http1() {
-    let (one, mut response) = (end(1, CLUSTER), String::new());
+    let one = end(1, CLUSTER);
+    let mut response = String::new();
     let mut socket = TcpStream::connect(&one.url["http://".len()..]).await.unwrap();
     socket.write_all(b"POST /evenkeel.peer.Peer/Stream HTTP/1.0\r\n\r\n").await.unwrap();
     socket.read_to_string(&mut response).await.unwrap();

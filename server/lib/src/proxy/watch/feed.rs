@@ -256,7 +256,8 @@ impl Feed {
 
     /// Ends the feed, and removes it from its group. Its watchers can still read what it contains.
     pub fn close(&self, end: End, feeds: &Feeds) {
-        let (mut groups, mut others) = (locked(&feeds.groups), locked(&self.group.feeds));
+        let mut groups = locked(&feeds.groups);
+        let mut others = locked(&self.group.feeds);
         others.remove(&self.id);
         match others.first_key_value() {
             Some((oldest, _)) => self.group.oldest.store(*oldest, Relaxed),
@@ -299,7 +300,8 @@ pub(super) enum Position {
 impl Subscription {
     /// Reads the next events up to the revision `limit`, and advances `cursor` past them.
     pub fn read(&self, cursor: &mut i64, limit: i64, signal: &Signal) -> Read {
-        let (feed, mut state) = (&self.feed, self.feed.state());
+        let feed = &self.feed;
+        let mut state = self.feed.state();
         let is_evicted = *cursor < state.from;
         let events = state.events(*cursor, limit).filter(|_| !is_evicted);
         *cursor = events.as_ref().map_or(*cursor, |(last, _)| last + 1);
@@ -399,9 +401,11 @@ impl Feeds {
     ) -> Subscription {
         let Start { requested, from, .. } = start;
         mutant!(proxy.config.mutants, ProxyJoinsFutureWatch, differs 0 < requested => let requested = 0);
-        let (this, client) = (&proxy.feeds, signal.client.clone());
+        let this = &proxy.feeds;
+        let client = signal.client.clone();
         let mut groups = locked(&this.groups);
-        let (id, group) = (this.serial.fetch_add(1, Relaxed), groups.entry(interest.clone()).or_default().clone());
+        let id = this.serial.fetch_add(1, Relaxed);
+        let group = groups.entry(interest.clone()).or_default().clone();
         let is_private = locked(&group.feeds).values().next().is_none_or(|oldest| oldest.is_private_to(&client));
         let (id, counted, divisor) = match is_private {
             true => (PRIVATE + id, client.quota.buffered.add(0), PRIVATE_DIVISOR),

@@ -48,10 +48,8 @@ struct Interest {
 pub(super) fn route(proxy: Arc<Proxy>, call_info: &CallInfo) -> Route {
     let caller =
         Interest { token: call_info.token().cloned(), wants_leader: call_info.wants_leader(), ..Default::default() };
-    let (client, bytes) = (
-        Client::of(&proxy, call_info),
-        WATCH_STREAM_BYTES + call_info.token().map_or(0, |it| it.len().min(TOKEN_BYTES)),
-    );
+    let client = Client::of(&proxy, call_info);
+    let bytes = WATCH_STREAM_BYTES + call_info.token().map_or(0, |it| it.len().min(TOKEN_BYTES));
     let Some(cost) = client.try_charge_fixed(&proxy, bytes) else {
         return Route::Refused(tonic::Status::resource_exhausted(TOO_MANY_STREAMS));
     };

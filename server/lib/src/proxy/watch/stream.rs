@@ -126,7 +126,9 @@ impl WatchStream {
         requests: Requests,
     ) -> WatchStream {
         let (watchers, inbox, ready, header, outbox) = Default::default();
-        let (requests, opening, progress) = (Some(requests), None, None);
+        let requests = Some(requests);
+        let opening = None;
+        let progress = None;
         WatchStream {
             proxy,
             client,
@@ -217,7 +219,8 @@ impl WatchStream {
             watch_id = (self.next_auto_id..).find(|id| !self.watchers.contains_key(id)).expect("some ID is free");
             self.next_auto_id = watch_id + 1;
         }
-        let (is_waiting, awaits_progress) = (false.into(), false.into());
+        let is_waiting = false.into();
+        let awaits_progress = false.into();
         let signal = Arc::new(Signal {
             client: self.client.clone(),
             watch_id,
@@ -245,7 +248,8 @@ impl WatchStream {
     }
 
     fn reject(&mut self, reason: &str) {
-        let (header, cancel_reason) = (Some(self.header), reason.to_owned());
+        let header = Some(self.header);
+        let cancel_reason = reason.to_owned();
         let response = pb::WatchResponse { header, watch_id: WHOLE_STREAM, cancel_reason, ..Default::default() };
         self.outbox.push_back(pb::WatchResponse { created: true, canceled: true, ..response }.into());
     }
@@ -400,7 +404,8 @@ impl WatchStream {
     fn resume(&mut self, watch_id: i64, delay: Duration, is_compacted: bool) {
         let watcher = self.watchers.get_mut(&watch_id).expect("it was just served");
         mutant!(self.proxy.config.mutants, ProxyResumeSkipsRevision => watcher.cursor += 1);
-        let (interest, from) = (&watcher.subscription.feed.interest, watcher.cursor);
+        let interest = &watcher.subscription.feed.interest;
+        let from = watcher.cursor;
         let at = Start { from, requested: (from - i64::from(!is_compacted)).max(1), delay };
         let found = self.proxy.feeds.find(interest, from, &watcher.signal).filter(|_| !is_compacted);
         let subscription = found.unwrap_or_else(|| Feeds::open(&self.proxy, interest.clone(), at, &watcher.signal));

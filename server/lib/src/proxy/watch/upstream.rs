@@ -49,7 +49,8 @@ async fn open(proxy: &Arc<Proxy>, feed: &Feed, start: Start) -> Result<(Sender, 
     let class = if feed.is_shared() { Class::SharedFeeds } else { Class::PrivateFeeds };
     let (requests, responses) = Responses::open(proxy, (&feed.client, class), call, None).await?;
     // Periodic notifications keep the cursors of idle watchers ahead of compactions.
-    let (start_revision, progress_notify) = (start.requested, true);
+    let start_revision = start.requested;
+    let progress_notify = true;
     let create = pb::WatchCreateRequest {
         key,
         range_end,
@@ -66,7 +67,9 @@ async fn open(proxy: &Arc<Proxy>, feed: &Feed, start: Start) -> Result<(Sender, 
 /// Ends the watchers of a feed as a member would, without ending their streams.
 fn canceled(feed: &Feed, reason: &str) -> End {
     let state = feed.state();
-    let (header, created, cancel_reason) = (Some(state.header), state.created.is_none(), reason.to_owned());
+    let header = Some(state.header);
+    let created = state.created.is_none();
+    let cancel_reason = reason.to_owned();
     let response = pb::WatchResponse { header, created, cancel_reason, ..Default::default() };
     End::Canceled(Box::new(pb::WatchResponse { watch_id: WHOLE_STREAM, canceled: true, ..response }))
 }
@@ -94,7 +97,9 @@ async fn follow(proxy: &Arc<Proxy>, feed: &Feed, start: Start) -> Result<End, St
         Err(status) => return Err(status),
     };
     // The memory of the last response stays reserved until the buffer is within its limit again.
-    let (mut reserved, mut stall, mut was_confirmed) = (None, None, false);
+    let mut reserved = None;
+    let mut stall = None;
+    let mut was_confirmed = false;
     loop {
         let (has_space, wants_progress, is_confirmed) = {
             let mut state = feed.state();
@@ -147,7 +152,8 @@ fn publish(proxy: &Proxy, feed: &Feed, mut response: pb::WatchResponse) {
     let revisions = response.events.chunk_by(|one, other| revision_of(one) == revision_of(other));
     let revisions = Vec::from_iter(revisions.map(|events| (revision_of(&events[0]), events.len(), encode(events))));
 
-    let (mut state, header) = (feed.state(), response.header.unwrap_or_default());
+    let mut state = feed.state();
+    let header = response.header.unwrap_or_default();
     state.header = header;
     if response.created {
         state.create(header);

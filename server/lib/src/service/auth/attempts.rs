@@ -120,7 +120,8 @@ impl Attempts {
         let _waits = self.waiting.try_acquire().map_err(|_| RequestError::TooManyRequests)?;
         let queue = self.queue(from).ok_or(RequestError::TooManyRequests)?;
         let _turn = queue.acquire().await.expect("never closed");
-        let (who, password) = ((from, fingerprint(name.as_bytes())), *digest.first_chunk().expect("a tag is shorter"));
+        let who = (from, fingerprint(name.as_bytes()));
+        let password = *digest.first_chunk().expect("a tag is shorter");
         if self.failures.lock().expect("not poisoned").get(&who).is_some_and(|known| known.throttles(password, now())) {
             return Err(RequestError::TooManyRequests);
         }
@@ -135,7 +136,8 @@ impl Attempts {
             }
             verified.insert(digest);
         } else {
-            let (mut failures, now) = (self.failures.lock().expect("not poisoned"), now());
+            let mut failures = self.failures.lock().expect("not poisoned");
+            let now = now();
             failures.retain(|_, known| now < known.guesses_until.max(known.repeats_until));
             failures.entry(who).or_default().add(password, now);
         }
@@ -169,7 +171,8 @@ mod tests {
         host: u8,
         second: u64,
     ) -> Option<Result<bool, RequestError>> {
-        let (tag, from) = (attempts.digest(password, b"hash"), Some([10, 0, 0, host].into()));
+        let tag = attempts.digest(password, b"hash");
+        let from = Some([10, 0, 0, host].into());
         attempts.attempt(name, tag, from, || Duration::from_secs(second), ready(password == "right")).now_or_never()
     }
 
@@ -189,7 +192,8 @@ mod tests {
 
     #[test]
     fn repeated_wrong_passwords_are_throttled_without_blocking_the_correct_one() {
-        let (attempts, mut hashed) = (&Attempts::new(1, 7), 0);
+        let attempts = &Attempts::new(1, 7);
+        let mut hashed = 0;
         for second in 0..60 {
             for password in ["old", "older", "oldest"].repeat(30) {
                 hashed += usize::from(log_in(attempts, "root", password, 1, second) != REFUSED);

@@ -133,7 +133,8 @@ impl Freshness {
             self.context.lifecycle.ready().await;
             // If its WAL has free space, a member has caught up before it starts serving.
             self.is_unconfirmed.store(self.is_full(), Ordering::Release);
-            let (mut applied_before, mut was_closed) = (Index(0), false);
+            let mut applied_before = Index(0);
+            let mut was_closed = false;
             loop {
                 let applied = self.shared.applied_index();
                 let has_work = applied.0 < self.consensus.raft_status().last_index;

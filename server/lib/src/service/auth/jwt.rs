@@ -26,9 +26,11 @@ pub fn verify(secrets: &dyn Secrets, method: &str, token: &[u8], now: Duration) 
     }
     let read = |part| serde_json::from_slice::<Value>(&BASE64.decode(part).ok()?).ok();
     let (header, claims) = message.split_once('.')?;
-    let (header, claims) = (read(header)?, read(claims)?);
+    let header = read(header)?;
+    let claims = read(claims)?;
     let time = |claim: &Value| Duration::try_from_secs_f64(claim.as_f64()?).ok();
-    let (begin, end) = (claims.get("nbf").map_or(Some(Duration::ZERO), time)?, time(&claims["exp"])?);
+    let begin = claims.get("nbf").map_or(Some(Duration::ZERO), time)?;
+    let end = time(&claims["exp"])?;
     let name = claims["username"].as_str().filter(|name| !name.is_empty())?;
     let revision = claims["revision"].as_i64().filter(|revision| 0 < *revision)?.unsigned_abs();
     (header["alg"] == method && begin <= now).then(|| (Caller::User(name.into(), Proof::Signed(revision)), end))

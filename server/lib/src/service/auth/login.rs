@@ -68,7 +68,8 @@ impl AuthService {
         request: pb::AuthenticateRequest,
         from: Option<IpAddr>,
     ) -> Result<pb::AuthenticateResponse, Status> {
-        let (name, password) = (request.name, Password::new(request.password));
+        let name = request.name;
+        let password = Password::new(request.password);
         for _ in 0..ROUNDS_MAX {
             let checked_at = self.check_password(&name, &password, from).await?;
             match self.token(&name, checked_at).await {
@@ -106,7 +107,8 @@ impl AuthService {
         from: Option<IpAddr>,
         reason: &'static str,
     ) -> Result<bool, RequestError> {
-        let (context, attempts) = (self.context.clone(), self.attempts.clone());
+        let context = self.context.clone();
+        let attempts = self.attempts.clone();
         let digest = attempts.digest(password, &hash);
         mutant!(context.config.mutants, OldPasswordRemembered => let digest = attempts.digest(password, name.as_bytes()));
         // The task outlives the call's share of the memory budget, so it keeps only what it needs.
@@ -131,7 +133,8 @@ impl AuthService {
 
     /// Issues a token. Fails with `InvalidAuthToken` if the password has changed since it was verified.
     async fn token(&self, name: &str, checked_at: u64) -> Result<String, RequestError> {
-        let (config, env) = (&self.context.config.auth, &self.context.env);
+        let config = &self.context.config.auth;
+        let env = &self.context.env;
         let caller = Caller::User(name.into(), Proof::Login(checked_at));
         match &config.tokens {
             Tokens::None => Err(RequestError::AuthFailed),

@@ -126,7 +126,8 @@ fn serve<Q: Tracked + Default>(
     Route::Stream(Box::new(move |requests| {
         let opened = async move {
             let request: Q = decoded(requests).next().await.ok_or_else(|| Status::unknown("EOF"))??;
-            let (services, call_info) = (&services, &call_info);
+            let services = &services;
+            let call_info = &call_info;
             let open = |request: Q, client, ending| async move {
                 let store = CallerStore::new(services, call_info, client, request.encoded_len())?;
                 // Copy the request, because its fields would keep the connection's read buffer alive during the wait.

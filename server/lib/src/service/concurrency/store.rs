@@ -102,13 +102,15 @@ impl Store for CallerStore {
     async fn txn(&self, request: pb::TxnRequest, _effect: Effect) -> Result<pb::TxnResponse> {
         mutant!(self.services.context().config.mutants, WaiterWinsWithoutKey, when _effect == Effect::Reads =>
             let request = pb::TxnRequest { compare: Vec::new(), ..request });
-        let (caller, kv) = (self.admit(&request).await?, &self.services.kv);
+        let caller = self.admit(&request).await?;
+        let kv = &self.services.kv;
         Ok(kv.decoded(Box::pin(kv.answer_txn(request, caller, &self.call_info)).await?))
     }
 
     async fn watch(&self, create: pb::WatchCreateRequest) -> Result<Messages<pb::WatchResponse>> {
         let request = pb::WatchRequest { request_union: Some(pb::watch_request::RequestUnion::CreateRequest(create)) };
-        let (ending, requests) = (Ending::new(&self.services.gate, false), stream::iter([Ok(request)]));
+        let ending = Ending::new(&self.services.gate, false);
+        let requests = stream::iter([Ok(request)]);
         let source = self.services.watch.source(&self.call_info, (self.client.clone(), true), ending, requests)?;
         let responses = stream::try_unfold(Box::new(source), |mut source| async move {
             let Some(encoded) = source.next().await? else { return Ok(None) };

@@ -62,9 +62,11 @@ impl KvService {
         let streaming = asked.call_info.allowance.streaming_turn(&self.context).await?;
         let turn = self.long_reads.range(asked.query, true).await;
         let (store, _hold) = self.shared.held_view_for(asked.caller, asked.request)?;
-        let (list, mut segments) = (store.list(asked.query)?, BTreeSet::new());
+        let list = store.list(asked.query)?;
+        let mut segments = BTreeSet::new();
         let measured = turn.work(async {
-            let (mut rows, mut len) = (0, 0);
+            let mut rows = 0;
+            let mut len = 0;
             for row in list.rows() {
                 (rows, len) = (rows + 1, len + rows::encoded_len(&row));
                 segments.extend((!row.value.is_empty()).then_some(row.value.segment));
@@ -90,14 +92,17 @@ impl KvService {
         turn: OwnedSemaphorePermit,
         call_info: &CallInfo,
     ) -> Work {
-        let (mut len, mut rows_len) = (0, 0);
+        let mut len = 0;
+        let mut rows_len = 0;
         for span in &spans {
             match span {
                 Span::Fields(fields) => len += fields.len(),
                 Span::Rows(bytes) => (len, rows_len) = (len + bytes, rows_len + bytes),
             }
         }
-        let ((give, take), context, deadline) = (mpsc::channel(1), self.context.clone(), call_info.deadline);
+        let (give, take) = mpsc::channel(1);
+        let context = self.context.clone();
+        let deadline = call_info.deadline;
         let encoder =
             Encoder { context, shared: self.shared.clone(), account: call_info.allowance.account.clone(), give };
         tokio::spawn(async move {
@@ -140,7 +145,8 @@ impl Encoder {
     /// Encodes and sends all rows. Returns early if the client disconnects or stops reading, or if no memory becomes
     /// available.
     async fn give_all<'a>(&self, rows: impl Iterator<Item = (u8, Row<&'a Key>)>, mut left: usize) {
-        let (began, most) = (self.context.now(), PART_BYTES.min(self.context.config.limits.whole_list_bytes));
+        let began = self.context.now();
+        let most = PART_BYTES.min(self.context.config.limits.whole_list_bytes);
         let mut rest = rows.peekable();
         while 0 < left {
             let Some(Ok(slot)) = self.with_timeout(self.give.reserve()).await else { return };
@@ -211,7 +217,8 @@ struct Chunk<'a> {
 impl<'a> Chunk<'a> {
     fn take(rest: &mut std::iter::Peekable<impl Iterator<Item = (u8, Row<&'a Key>)>>, most: usize) -> Chunk<'a> {
         let field = rest.peek().expect("the rows are as long as they were measured").0;
-        let (mut rows, mut len) = (Vec::new(), 0);
+        let mut rows = Vec::new();
+        let mut len = 0;
         while let Some((_, row)) =
             rest.next_if(|next| next.0 == field && len < most && rows.len() < thresholds::ROWS_PER_TURN.get())
         {

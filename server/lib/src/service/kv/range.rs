@@ -69,8 +69,8 @@ impl KvService {
         if !request.serializable && self.shared.published().is_learner() {
             return Err(RequestError::NotSupportedForLearner.into());
         }
-        let (asked, arrived) =
-            (Asked { caller: &caller, request: &request, query: &query, call_info }, self.context.now());
+        let asked = Asked { caller: &caller, request: &request, query: &query, call_info };
+        let arrived = self.context.now();
         let (answer, began) = match self.barrier(request.serializable).await {
             Err(error) => (Err(error), None),
             Ok(()) => {
@@ -127,7 +127,8 @@ impl KvService {
     /// Serves a list. While it waits for memory, it holds no long-read permit, no rows and no copy of the store, and it
     /// starts over afterwards.
     async fn list(&self, asked: &Asked<'_>, is_held: bool) -> Result<Built, RequestError> {
-        let (mut memory, allowance) = (None, &asked.call_info.allowance);
+        let mut memory = None;
+        let allowance = &asked.call_info.allowance;
         // The list may grow while it waits.
         let with_slack = |len: usize, rows: usize| list_bytes(len + len / 8, rows);
         loop {
@@ -154,14 +155,16 @@ impl KvService {
         asked: &Asked<'_>,
         memory: Option<Reservation>,
     ) -> Result<Listed, RequestError> {
-        let (list, allowance) = (store.list(asked.query)?, &asked.call_info.allowance);
+        let list = store.list(asked.query)?;
+        let allowance = &asked.call_info.allowance;
         let most = match asked.call_info.takes_parts {
             true => self.context.config.limits.whole_list_bytes,
             false => allowance.account.budget().largest() / 2,
         };
         let mut may_have_to_wait = memory.is_none() && asked.call_info.takes_parts;
         let found = turn.work(async {
-            let (mut found, mut len) = (Vec::new(), 0);
+            let mut found = Vec::new();
+            let mut len = 0;
             for row in list.rows() {
                 len += rows::encoded_len(&row);
                 if most < len {

@@ -110,7 +110,8 @@ impl KvService {
     }
 
     pub(super) async fn built(&self, found: Found, call_info: &CallInfo) -> Result<Built, RequestError> {
-        let (Found { response, header, values, mut memory }, allowance) = (found, &call_info.allowance);
+        let Found { response, header, values, mut memory } = found;
+        let allowance = &call_info.allowance;
         let (count, succeeded) = match response {
             Applied::Range(ref result) => (result.count, true),
             Applied::DeleteRange { deleted, .. } => (deleted, true),
@@ -149,7 +150,8 @@ impl KvService {
         groups: &[(u8, Vec<Row>)],
         len: usize,
     ) -> Result<Bytes, RequestError> {
-        let (mut bytes, mut groups) = (self.shared.buffers().take(len), groups.iter());
+        let mut bytes = self.shared.buffers().take(len);
+        let mut groups = groups.iter();
         for span in spans {
             if let Span::Fields(fields) = span {
                 bytes.extend_from_slice(&fields);

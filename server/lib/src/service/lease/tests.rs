@@ -87,7 +87,8 @@ async fn renewals_of_a_stream_are_answered_in_order() {
 async fn a_client_that_repeats_itself_gets_every_answer_for_one_renewal() {
     let rig = Rig::start_with(|config| config.limits.stream_renewals = 64).await;
     let leases = &rig.services.lease;
-    let (count, times) = (2 * rig.context.config.limits.stream_renewals as i64, 90);
+    let count = 2 * rig.context.config.limits.stream_renewals as i64;
+    let times = 90;
     for id in 1..=count {
         leases.lease_grant(Request::new(pb::LeaseGrantRequest { ttl: 60, id })).await.unwrap();
     }

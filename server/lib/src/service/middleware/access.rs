@@ -69,7 +69,8 @@ impl Access {
     /// Identifies the client of a call.
     pub(in crate::service) fn client(&self, call_info: &CallInfo) -> Client {
         let certified = call_info.certified().filter(|_| self.context.config.auth.by_certificate).cloned();
-        let (token, requester) = (call_info.token().cloned(), call_info.requester(&Caller::Nobody));
+        let token = call_info.token().cloned();
+        let requester = call_info.requester(&Caller::Nobody);
         let mut client = Client { caller: Caller::Nobody, token, certified, requester };
         self.identify(&mut client);
         client
@@ -87,7 +88,9 @@ impl Access {
     fn holder(&self, token: &[u8]) -> Option<Caller> {
         let Context { config, env, .. } = &*self.context;
         let token = without_scheme(token);
-        let (sessions, known_by, now) = (self.shared.sessions(), fingerprint(token), self.context.now());
+        let sessions = self.shared.sessions();
+        let known_by = fingerprint(token);
+        let now = self.context.now();
         if let Some(session) = sessions.resume(&known_by, now, config.auth.token_ttl) {
             mutant!(config.mutants, TokenOutlivesPassword, when session.expires_at.is_none() =>
             if let Caller::User(name, Proof::Login(at)) = session.caller.clone() {

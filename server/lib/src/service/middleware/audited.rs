@@ -45,8 +45,8 @@ pub(super) struct Subject {
 impl Subject {
     /// `is_stream` tells a snapshot from the polls of the backup agent.
     pub(super) fn of(call: &str, is_stream: bool, request: &impl Tracked) -> Subject {
-        let (operation, mut subject) =
-            (request.needs(), Subject { kind: Kind::Read, keys: SmallVec::new(), details: Vec::new() });
+        let operation = request.needs();
+        let mut subject = Subject { kind: Kind::Read, keys: SmallVec::new(), details: Vec::new() };
         subject.add_keys(&operation);
         if subject.keys.is_empty() {
             subject.details = details(request);

@@ -103,7 +103,8 @@ impl Table {
             self.sweep(now);
             key.1 = if self.buckets.len() < BUCKETS_MAX { key.1 } else { Client::Other };
         }
-        let (rule, [calls, bytes]) = (&self.rules[position], rates(&self.rules[position]));
+        let rule = &self.rules[position];
+        let [calls, bytes] = rates(&self.rules[position]);
         let full = Bucket { calls, bytes, filled_at: now, expected_bytes: 0.0 };
         self.buckets.entry(key.clone()).or_insert(full).refill(rule, now);
         key
@@ -282,7 +283,8 @@ mod tests {
 
     #[test]
     fn large_responses_are_repaid_and_concurrent_calls_do_not_all_get_through() {
-        let (mut table, ann) = (table("bytes-per-second=1MB"), from(None, 1));
+        let mut table = table("bytes-per-second=1MB");
+        let ann = from(None, 1);
         let admit = |table: &mut Table, millis| table.admit(&ann, "Range", [1.0, 10.0], Duration::from_millis(millis));
         let mut first = admit(&mut table, 0).unwrap();
         table.sent(&mut first, 5e6);

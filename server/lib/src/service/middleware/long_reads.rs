@@ -81,7 +81,8 @@ impl ReadPermit<'_> {
 
     /// Runs a future that rarely yields. For a long read, the thread's other tasks are moved elsewhere.
     pub(in crate::service) async fn work<A>(&self, work: impl Future<Output = A>) -> A {
-        let (mut work, clock) = (std::pin::pin!(work), &*self.context.env.clock);
+        let mut work = std::pin::pin!(work);
+        let clock = &*self.context.env.clock;
         std::future::poll_fn(|cx| block_in_place(clock, self.long.is_some(), || work.as_mut().poll(cx))).await
     }
 }
@@ -151,9 +152,11 @@ mod tests {
 
     #[test]
     fn few_keys_are_a_long_read_if_their_large_values_are_fetched() {
-        let (mut store, key) = (Store::new(), |key: u8| vec![key].into());
+        let mut store = Store::new();
+        let key = |key: u8| vec![key].into();
         for number in 1..=5 {
-            let (key, value) = (key(number), ValueRef { segment: number.into(), offset: 0, len: 1 << 20, crc: 0 });
+            let key = key(number);
+            let value = ValueRef { segment: number.into(), offset: 0, len: 1 << 20, crc: 0 };
             let put =
                 Put { key, value, lease: LeaseId::NONE, prev_kv: false, ignore_value: false, ignore_lease: false };
             let Ok(_) = store.apply(number.into(), 1, &Command::Put(put), &NoValues);

@@ -505,8 +505,10 @@ pub(in crate::service) struct Ending(PollOnWake<RequestError>);
 
 impl Ending {
     pub(in crate::service) fn new(gate: &Gate, wants_leader: bool) -> Ending {
-        let (context, consensus) = (gate.context.clone(), gate.consensus.clone());
-        let (damages, mut outdated) = (context.damage.times(), gate.access.freshness.stream_endings());
+        let context = gate.context.clone();
+        let consensus = gate.consensus.clone();
+        let damages = context.damage.times();
+        let mut outdated = gate.access.freshness.stream_endings();
         Ending(PollOnWake::new(async move {
             tokio::select! {
                 biased;

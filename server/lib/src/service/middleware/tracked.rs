@@ -76,7 +76,8 @@ pub(in crate::service) struct Tracker {
 
 impl Tracker {
     pub(super) fn new(parts: &Dependencies<'_>) -> Arc<Tracker> {
-        let (context, shared) = (parts.context.clone(), parts.shared.clone());
+        let context = parts.context.clone();
+        let shared = parts.shared.clone();
         let limiter = context.config.client_limits.clone().map(|limits| Limiter::new(limits, &context));
         let traffic = Traffic::register(&context, &shared);
         Arc::new(Tracker { context, shared, limiter, traffic })

@@ -29,7 +29,8 @@ fn delete(key: &str, range_end: &str) -> pb::DeleteRangeRequest {
 
 fn kv_text(kv: &mvccpb::KeyValue) -> String {
     let text = |bytes: &bytes::Bytes| String::from_utf8_lossy(bytes).into_owned();
-    let (key, value) = (text(&kv.key), text(&kv.value));
+    let key = text(&kv.key);
+    let value = text(&kv.value);
     format!("{key}={value} c{} m{} v{}", kv.create_revision, kv.mod_revision, kv.version)
 }
 
@@ -343,8 +344,12 @@ async fn a_member_tells_its_status() {
 #[tokio::test]
 async fn alarms_are_raised_listed_and_cleared() {
     let rig = Rig::start().await;
-    let (get, activate, deactivate) = (0, 1, 2);
-    let (none, nospace, corrupt) = (0, 1, 2);
+    let get = 0;
+    let activate = 1;
+    let deactivate = 2;
+    let none = 0;
+    let nospace = 1;
+    let corrupt = 2;
     let alarm = async |action, alarm| {
         let request = Request::new(pb::AlarmRequest { action, member_id: 5, alarm });
         rig.services.maintenance.alarm(request).await.unwrap().into_inner().alarms

@@ -135,7 +135,8 @@ impl Clock for StillClock {
     }
 
     fn sleep(&self, duration: Duration) -> BoxFuture<'static, ()> {
-        let (mut now, due) = (self.0.subscribe(), self.monotonic().saturating_add(duration));
+        let mut now = self.0.subscribe();
+        let due = self.monotonic().saturating_add(duration);
         Box::pin(async move { _ = now.wait_for(|now| due <= *now).await })
     }
 }

@@ -63,7 +63,9 @@ impl Disk for SmallDisk {
         if path.ends_with(".tmp") && self.refuses_checkpoints.load(Ordering::Relaxed) {
             return Box::pin(ready(Err(io::ErrorKind::StorageFull.into())));
         }
-        let (opened, lengths, name) = (self.disk.open(path, mode), Arc::clone(&self.lengths), path.to_owned());
+        let opened = self.disk.open(path, mode);
+        let lengths = Arc::clone(&self.lengths);
+        let name = path.to_owned();
         lengths.lock().unwrap().entry(name.clone()).or_default();
         Box::pin(async move {
             let file: Arc<dyn File> = Arc::new(SmallFile { file: opened.await?, name, lengths });
@@ -149,14 +151,16 @@ async fn store_that_has_filled_its_disk_is_compacted_and_goes_on() {
 
 #[tokio::test]
 async fn a_checkpoint_that_comes_to_fit_in_the_middle_of_a_sweep_is_not_the_last() {
-    let (clock, refuses) = (Arc::new(StillClock::default()), Arc::new(AtomicBool::new(false)));
+    let clock = Arc::new(StillClock::default());
+    let refuses = Arc::new(AtomicBool::new(false));
     let rig = Rig::start_in(
         clock.clone(),
         |disk| Arc::new(SmallDisk { disk, lengths: Lengths::default(), refuses_checkpoints: refuses.clone() }),
         |config| (config.wal_segment_bytes, config.limits.swept_versions) = (SEGMENT_BYTES, 4),
     );
     let rig = rig.await;
-    let (kv, value) = (&rig.services.kv, "x".repeat(500));
+    let kv = &rig.services.kv;
+    let value = "x".repeat(500);
     // By key, as the sweep goes, every segment has something until the end.
     for number in (0..20).cycle() {
         refuses.store(1 < rig.shared.view().revision().0, Ordering::Relaxed);

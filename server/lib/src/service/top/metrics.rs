@@ -92,7 +92,9 @@ impl PrefixMetrics {
         let metrics = Arc::new(PrefixMetrics::new(&parents));
         metrics.gauges.iter().for_each(|family| context.metrics.register(Box::new(family.clone())));
         metrics.counters.iter().for_each(|family| context.metrics.register(Box::new(family.clone())));
-        let (own, member, shared) = (metrics.clone(), Arc::downgrade(context), Arc::downgrade(shared));
+        let own = metrics.clone();
+        let member = Arc::downgrade(context);
+        let shared = Arc::downgrade(shared);
         context.metrics.before_each_scrape(move || {
             if let (Some(context), Some(shared)) = (member.upgrade(), shared.upgrade()) {
                 own.refresh(&context, &shared);

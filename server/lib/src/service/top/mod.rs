@@ -79,7 +79,8 @@ impl TopService {
         }
         let grouping = Grouping { prefix: request.prefix.to_vec().into(), depth: request.depth as usize };
         let too_many = || Status::resource_exhausted("evenkeel: too many concurrent `top` requests; stop one of them");
-        let (sampling, began) = (self.traffic.start(grouping.clone()).ok_or_else(too_many)?, self.context.now());
+        let sampling = self.traffic.start(grouping.clone()).ok_or_else(too_many)?;
+        let began = self.context.now();
         let start = self.start();
         let (round_trips, ()) = tokio::select! {
             biased;
@@ -87,7 +88,8 @@ impl TopService {
             observed = futures_util::future::join(self.round_trips(interval), self.context.timer(interval)) => observed,
         };
         let status = Some(self.status(&start, round_trips));
-        let (mut sample, interval) = (sampling.finish(), self.context.since(began));
+        let mut sample = sampling.finish();
+        let interval = self.context.since(began);
         self.add_watchers(&mut sample);
         let (stored, scanned) = self.stored(&grouping).await;
         // The caller may have lost the root role during the interval, or authentication may have been enabled.

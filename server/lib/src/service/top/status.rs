@@ -32,11 +32,13 @@ impl TopService {
 
     /// Measures the round trip to each peer that responds within `limit`.
     pub(super) async fn round_trips(&self, limit: Duration) -> Vec<RoundTrip> {
-        let (context, end) = (&*self.context, self.context.now() + limit);
+        let context = &*self.context;
+        let end = self.context.now() + limit;
         let measure = async |peer| {
             let mut shortest = None;
             for _ in (0..ROUND_TRIPS).take_while(|_| context.now() < end) {
-                let (began, question) = (context.now(), Question::Versions(Versions::default()));
+                let began = context.now();
+                let question = Question::Versions(Versions::default());
                 if self.peer_rpcs.ask_within(context, NodeId(peer), question, end.saturating_sub(began)).await.is_ok() {
                     shortest = Some(context.since(began).min(shortest.unwrap_or(Duration::MAX)));
                 }
@@ -48,8 +50,10 @@ impl TopService {
     }
 
     pub(super) fn status(&self, start: &Start, round_trips: Vec<RoundTrip>) -> MemberStatus {
-        let (context, raft, state, end) =
-            (&self.context, self.consensus.raft_status(), self.shared.state(), self.start());
+        let context = &self.context;
+        let raft = self.consensus.raft_status();
+        let state = self.shared.state();
+        let end = self.start();
         let disk = match end.syncs - start.syncs {
             0 => self.consensus.disk_delay(),
             syncs => Duration::from_secs_f64((end.sync_seconds - start.sync_seconds).max(0.0) / syncs as f64),

@@ -32,7 +32,8 @@ pub(super) fn scan<P: AsRef<[u8]>>(
     prefixes: &[P],
     group: impl for<'a> Fn(&[u8], &'a [u8]) -> &'a [u8],
 ) -> (Table, Scanned) {
-    let (store, at) = (shared.view(), context.now());
+    let store = shared.view();
+    let at = context.now();
     let is_long = QUICKLY_SCANNED_VERSIONS < store.version_count();
     // The copy of the store is dropped inside, because that can free much memory.
     let (table, versions) = block_in_place(&*context.env.clock, is_long, move || {
@@ -52,7 +53,9 @@ fn add_keys(
     table: &mut Table,
 ) -> u64 {
     // Neighboring keys are summed first, so that a large prefix is not evicted while it is still small.
-    let (mut name, mut sum, mut versions) = (Vec::new(), None::<Row>, 0);
+    let mut name = Vec::new();
+    let mut sum = None::<Row>;
+    let mut versions = 0;
     store.each_key_usage(prefix, |key, usage| {
         let own_name = group(prefix, key);
         if own_name != name {

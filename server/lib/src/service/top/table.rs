@@ -106,7 +106,8 @@ impl Grouping {
     /// slash if it has fewer segments. Returns `None` if the key does not have the prefix.
     pub fn group<'a>(&self, key: &'a [u8]) -> Option<&'a [u8]> {
         let rest = key.strip_prefix(&self.prefix[..])?;
-        let (mut end, mut segments) = (0, 0);
+        let mut end = 0;
+        let mut segments = 0;
         for (at, _) in rest.iter().enumerate().take(NAME_BYTES_MAX).filter(|(_, byte)| **byte == b'/') {
             // A leading slash ends no segment.
             (end, segments) = (at + 1, segments + usize::from(0 < at));
@@ -143,7 +144,8 @@ mod tests {
 
     #[test]
     fn the_leader_of_each_measure_survives_many_larger_rows() {
-        let (mut table, none) = (Table::default(), Row::default);
+        let mut table = Table::default();
+        let none = Row::default;
         let leaders = [
             Row { keys: 2, ..none() },
             Row { history_bytes: 1, ..none() },
@@ -160,7 +162,8 @@ mod tests {
 
     #[test]
     fn a_table_keeps_its_size_its_total_and_its_largest_rows() {
-        let (mut table, read) = (Table::default(), Row { reads: 1, ..Row::default() });
+        let mut table = Table::default();
+        let read = Row { reads: 1, ..Row::default() };
         for number in 0..100_000 {
             table.add(format!("{number:0300}").as_bytes(), &read);
             table.add(format!("{number}").as_bytes(), &read);

@@ -261,8 +261,10 @@ mod tests {
 
     #[test]
     fn a_heavy_periodic_load_is_estimated_within_ten_percent() {
-        let (traffic, call_info) = (Traffic::new(Arc::new(PrefixMetrics::new(&[]))), CallInfo::default());
-        let (sampling, call) = (traffic.start(all_keys()).unwrap(), traffic.of(&Caller::Nobody, &call_info));
+        let traffic = Traffic::new(Arc::new(PrefixMetrics::new(&[])));
+        let call_info = CallInfo::default();
+        let sampling = traffic.start(all_keys()).unwrap();
+        let call = traffic.of(&Caller::Nobody, &call_info);
         for number in 0..1_000_000 {
             match number % 4 {
                 0 => call.write(b"a/key", b"value"),
@@ -280,7 +282,8 @@ mod tests {
 
     #[test]
     fn the_response_of_a_transaction_belongs_to_its_first_read() {
-        let (traffic, call_info) = (Traffic::new(Arc::new(PrefixMetrics::new(&[]))), CallInfo::default());
+        let traffic = Traffic::new(Arc::new(PrefixMetrics::new(&[])));
+        let call_info = CallInfo::default();
         let put = Op::RequestPut(pb::PutRequest { key: "written".into(), ..Default::default() });
         let get = Op::RequestRange(pb::RangeRequest { key: "read".into(), ..Default::default() });
         let txn = |ops: &[&Op]| pb::TxnRequest {

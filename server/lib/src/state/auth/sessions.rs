@@ -110,7 +110,9 @@ mod tests {
 
     #[test]
     fn expired_tokens_are_removed_and_valid_ones_stay() {
-        let (sessions, now, ttl) = (Sessions::default(), Duration::from_secs(300), Duration::from_secs(300));
+        let sessions = Sessions::default();
+        let now = Duration::from_secs(300);
+        let ttl = Duration::from_secs(300);
         let [_, valid] = [0, 1].map(|second| add(&sessions, second));
         sessions.remove_expired(now, ttl);
         assert_eq!(sessions.count_idle(now, Duration::ZERO), 1);

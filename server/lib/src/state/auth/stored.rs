@@ -44,7 +44,8 @@ pub fn comparable(auth: &Auth) -> storepb::Auth {
 /// The inverse of [`to_proto`].
 pub fn from_proto(stored: storepb::Auth) -> Result<Auth, String> {
     let name = |name: &Bytes| String::from_utf8(name.to_vec()).map_err(|_| format!("the name {name:?} is not UTF-8"));
-    let (mut users, mut roles) = (Vec::new(), Vec::new());
+    let mut users = Vec::new();
+    let mut roles = Vec::new();
     for storepb::User { user, added_at, logins_from } in stored.users {
         let user = user.unwrap_or_default();
         let hash = (!user.options.is_some_and(|options| options.no_password)).then(|| user.password.to_vec());

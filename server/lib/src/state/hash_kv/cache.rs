@@ -47,12 +47,14 @@ impl CompactionHashCache {
         if all.len() == COMPACTIONS_MAX {
             all.pop_front();
         }
-        let ((found, hash), context) = (watch::channel(None), context.clone());
+        let (found, hash) = watch::channel(None);
+        let context = context.clone();
         let previous = all.back().map(|(_, hash)| hash.clone());
         all.push_back((revision, hash));
         tokio::spawn(async move {
             // The cache has one receiver. Each further one belongs to a waiting request or to the next compaction's task.
-            let (_previous, is_urgent) = (previous, || 1 < found.receiver_count());
+            let _previous = previous;
+            let is_urgent = || 1 < found.receiver_count();
             tokio::select! {
                 biased;
                 () = found.closed() => {}
@@ -89,7 +91,8 @@ pub(super) async fn of_compaction(
     revision: Revision,
     is_urgent: impl Fn() -> bool,
 ) -> HashKv {
-    let (mut hasher, mut cycle) = (Hasher::new(bump), DutyCycle::new(DELAY_MAX));
+    let mut hasher = Hasher::new(bump);
+    let mut cycle = DutyCycle::new(DELAY_MAX);
     let mut versions = ByRevision::new(
         revision,
         thresholds::HASH_SLICE_VERSIONS.get().max(before.version_count() as usize / SLICES_MAX),

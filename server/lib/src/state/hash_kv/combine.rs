@@ -9,7 +9,9 @@ const ONE: u32 = 1 << 31;
 
 /// `POWERS[digit][count]` is the factor for `count * 256^digit` bytes.
 static POWERS: [[u32; 256]; 4] = {
-    let (mut powers, mut unit, mut at) = ([[ONE; 256]; 4], ONE >> 8, 1);
+    let mut powers = [[ONE; 256]; 4];
+    let mut unit = ONE >> 8;
+    let mut at = 1;
     while at < 4 * 256 {
         let next = multiply(powers[(at - 1) / 256][(at - 1) % 256], unit);
         match at % 256 {
@@ -40,7 +42,8 @@ mod tests {
     #[test]
     fn the_result_is_that_of_the_library() {
         for len in [1, 255, 256, 257, 6_700, 65_536, 1_500_000, 1 << 24, u32::MAX] {
-            let (first, second) = (len.wrapping_mul(0x9e37_79b9), !len);
+            let first = len.wrapping_mul(0x9e37_79b9);
+            let second = !len;
             assert_eq!(super::concatenated(first, second, len), crc32c::crc32c_combine(first, second, len as usize));
         }
     }

@@ -84,7 +84,8 @@ impl Random<'_> {
     }
 
     fn put(&mut self) -> Put {
-        let (key, value) = (self.interval().start, self.pick(self.values));
+        let key = self.interval().start;
+        let value = self.pick(self.values);
         Put { key, value, lease: LeaseId::NONE, prev_kv: true, ignore_value: false, ignore_lease: false }
     }
 
@@ -99,7 +100,8 @@ impl Random<'_> {
             };
             (0..2).map(op).collect()
         };
-        let (success, failure) = (ops(self), ops(self));
+        let success = ops(self);
+        let failure = ops(self);
         let compares = self.below(4);
         Txn { compare: (0..compares).map(|_| self.compare()).collect(), success, failure }
     }
@@ -113,7 +115,8 @@ async fn values_on_the_disk_are_compared_and_sorted_as_those_in_memory() {
     let known = Known(places.collect());
     let reader = ValueReader::new(wal.values(), &Store::new()).unwrap();
     let mut random = Random { numbers: Generator::seed_from_u64(7), values: &values };
-    let (mut store, mut held) = (Store::new(), [0, 0]);
+    let mut store = Store::new();
+    let mut held = [0, 0];
     for index in 1..=3_000 {
         let query = random.range();
         let Ok(expected) = store.range(&query, &known);
@@ -126,7 +129,8 @@ async fn values_on_the_disk_are_compared_and_sorted_as_those_in_memory() {
         let txn = random.txn(2, true);
         let mut other = store.clone();
         let Ok(expected) = store.apply(index, 1, &Command::Txn(txn.clone()), &known);
-        let (mut prepared, mut memory) = (txn.clone(), Memory::new(&reader, Purpose::Apply));
+        let mut prepared = txn.clone();
+        let mut memory = Memory::new(&reader, Purpose::Apply);
         let found = loop {
             match other.apply(index, 1, &Command::Txn(prepared.clone()), &memory) {
                 Ok(outcome) => break outcome,
@@ -147,7 +151,8 @@ async fn only_values_that_a_comparison_may_read_are_prefetched() {
     let (_wal, values) = on_disk(&dir).await;
     let mut store = Store::new();
     for index in 1..=100_u8 {
-        let (key, value) = (Key::from(vec![index]), values[1 + usize::from(index % 2) * 2]);
+        let key = Key::from(vec![index]);
+        let value = values[1 + usize::from(index % 2) * 2];
         let put = Put { key, value, lease: LeaseId::NONE, prev_kv: false, ignore_value: false, ignore_lease: false };
         let Ok(_) = store.apply(index.into(), 1, &Command::Put(put), &NoValues);
     }
@@ -157,7 +162,8 @@ async fn only_values_that_a_comparison_may_read_are_prefetched() {
         (CompareResult::Less, "xyz", COMPARED_KEYS, 100),
         (CompareResult::Less, "xyz", FIRST_COMPARED_KEYS, 8),
     ] {
-        let (interval, target) = (Interval::from_wire(b"\0", b"\0"), CompareTarget::Value(value.into()));
+        let interval = Interval::from_wire(b"\0", b"\0");
+        let target = CompareTarget::Value(value.into());
         let txn = Txn { compare: vec![Compare { interval, result, target }], ..Txn::default() };
         assert_eq!(values_to_prefetch(&store, &txn, keys).len(), prefetched, "{result:?} {value}");
     }

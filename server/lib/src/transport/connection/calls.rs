@@ -290,13 +290,16 @@ impl Calls {
         let Some(call) = self.open.get_mut(&stream) else { return };
         let Call { work, waker, answering, asking, is_listed, running_bytes, is_pulled, is_read, .. } = &mut **call;
         let is_read = *is_read;
-        let (wire, gathered, clock) = (&mut self.wire, &mut self.gathered, &*self.listener.clock);
+        let wire = &mut self.wire;
+        let gathered = &mut self.gathered;
+        let clock = &*self.listener.clock;
         *is_listed = false;
         let Some(work) = work.as_mut().filter(|_| wire.total_queued() == 0 || wire.queued(stream) == 0) else {
             return;
         };
         // Trailers could not tell the client of a plain HTTP request that the response was cut short.
-        let (mut given, is_stream) = (0, asking.is_stream() || answering.is_plain());
+        let mut given = 0;
+        let is_stream = asking.is_stream() || answering.is_plain();
         let lengths = &mut self.lengths;
         let mut keep = |memory: Reservation| self.given.extend((0 < memory.bytes()).then_some(memory));
         let is_over = loop {

@@ -86,7 +86,8 @@ impl InFlight {
         let small_bytes = self.running_bytes + self.held_bytes.saturating_sub(self.large_bytes);
         self.allowance.set_full(self.share / 4 < small_bytes);
         let Some(context) = &self.listener.context else { return };
-        let (limits, capacity) = (&context.metrics.limits, &self.listener.capacity);
+        let limits = &context.metrics.limits;
+        let capacity = &self.listener.capacity;
         limits.calls_in_flight.used.add(self.running as i64 - calls as i64);
         // The most of any connection since the last scrape.
         for (limit, used) in
@@ -163,15 +164,16 @@ impl InFlight {
     /// Counts in the metrics that a call has to wait for other calls.
     pub(super) fn calls_reached(&self) {
         let Some(context) = &self.listener.context else { return };
-        let (limits, is_crowded) =
-            (&context.metrics.limits, self.calls_max < self.listener.capacity.calls_per_connection);
+        let limits = &context.metrics.limits;
+        let is_crowded = self.calls_max < self.listener.capacity.calls_per_connection;
         if is_crowded { &limits.calls_in_flight } else { &limits.calls_per_connection }.reached.inc();
     }
 
     /// Counts in the metrics that a request was delayed or a call was ended because of a byte limit.
     pub(super) fn bytes_reached(&self) {
         let Some(context) = &self.listener.context else { return };
-        let (limits, is_crowded) = (&context.metrics.limits, self.share < self.listener.capacity.bytes_per_connection);
+        let limits = &context.metrics.limits;
+        let is_crowded = self.share < self.listener.capacity.bytes_per_connection;
         if is_crowded { &limits.bytes_in_flight } else { &limits.bytes_per_connection }.reached.inc();
     }
 }

@@ -135,7 +135,8 @@ impl ListenerConfig {
             }
         }
         self.queued.fetch_add(1, Ordering::Relaxed);
-        let (_queued, places) = (Queued(&self.queued), if self.is_overloaded() { 2 } else { 1 });
+        let _queued = Queued(&self.queued);
+        let places = if self.is_overloaded() { 2 } else { 1 };
         self.full_turns.clone().acquire_many_owned(places).await.expect("it is never closed")
     }
 
@@ -155,7 +156,8 @@ impl ListenerConfig {
 /// Zero has the same meaning as in etcd. A stream limit of zero means no practical limit. If either the keepalive
 /// interval or the keepalive timeout is zero, both take their defaults.
 pub fn client_limits(config: &Config) -> Limits {
-    let (interval, timeout) = (config.grpc_keepalive_interval, config.grpc_keepalive_timeout);
+    let interval = config.grpc_keepalive_interval;
+    let timeout = config.grpc_keepalive_timeout;
     let usual = interval.is_zero() || timeout.is_zero();
     Limits {
         streams: match config.max_concurrent_streams {

@@ -103,7 +103,8 @@ pub async fn resume(
         timer: None,
     };
     let end = loop {
-        let (mut place, mut is_first) = (serving.calls.queue_up().await, true);
+        let mut place = serving.calls.queue_up().await;
+        let mut is_first = true;
         let turns = poll_fn(|cx| {
             let _place = place.take();
             let must_queue = !std::mem::take(&mut is_first) && serving.calls.is_busy();
@@ -191,7 +192,8 @@ impl<Io: AsyncRead + AsyncWrite + Unpin> Serving<Io> {
 
     /// Reads and processes input. Returns false if no input remains and the next bytes will wake this task.
     fn read(&mut self, cx: &mut Context<'_>, now: Duration) -> Result<bool, End> {
-        let (mut read, has_rest) = (0, self.calls.has_inflated_enough());
+        let mut read = 0;
+        let has_rest = self.calls.has_inflated_enough();
         (self.calls.read_bytes, self.calls.inflated_bytes) = (0, 0);
         if has_rest || self.calls.wire.can_resume() {
             self.calls.receive(&mut self.input, now).map_err(End::Failed)?;
@@ -253,7 +255,8 @@ impl<Io: AsyncRead + AsyncWrite + Unpin> Serving<Io> {
 
     /// Writes once, and returns the number of bytes that the socket has accepted.
     fn write(&mut self, cx: &mut Context<'_>) -> Result<usize, End> {
-        let (wire, io) = (&mut self.calls.wire, Pin::new(&mut self.io));
+        let wire = &mut self.calls.wire;
+        let io = Pin::new(&mut self.io);
         let slices = wire.vectored_output().filter(|_| io.is_write_vectored());
         let outcome = match slices.map(|slices| Vec::from_iter(slices.map(IoSlice::new))) {
             Some(slices) => io.poll_write_vectored(cx, &slices),

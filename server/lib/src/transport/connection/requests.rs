@@ -236,7 +236,8 @@ impl RequestState {
         let (Body::Stream(inbox), 1..) = (&self.body, self.body_bytes) else { return };
         let mut inbox = inbox.lock().expect("not poisoned");
         inbox.taken_bytes = 0;
-        let (buffered, usual) = (inbox.frames.buffered(), listener.limits.stream_window as usize);
+        let buffered = inbox.frames.buffered();
+        let usual = listener.limits.stream_window as usize;
         let missing = if inbox.is_starved { inbox.frames.missing() } else { 0 };
         drop(inbox);
         self.holds(buffered, in_flight);
@@ -292,7 +293,8 @@ impl Calls {
     }
 
     fn open(&mut self, stream: StreamId, now: Duration) {
-        let (headers, listener) = (self.wire.headers(), &self.listener);
+        let headers = self.wire.headers();
+        let listener = &self.listener;
         let subtype = headers.get("content-type").and_then(|kind| kind.strip_prefix(b"application/grpc"));
         let is_grpc = matches!(subtype, Some([] | [b'+' | b';', ..]));
         let router = listener.router.as_ref().filter(|_| is_grpc && matches!(self.wire, Wire::Http2(_)));
@@ -354,7 +356,8 @@ impl Calls {
 
     fn take(&mut self, stream: StreamId, data: Bytes, end: bool) -> Result<(), Status> {
         let Some(call) = self.open.get_mut(&stream) else { return Ok(()) };
-        let (asking, in_flight) = (&mut call.asking, &mut self.in_flight);
+        let asking = &mut call.asking;
+        let in_flight = &mut self.in_flight;
         // Never reject an admitted request, or a stream whose handler keeps up with its requests.
         let is_in = asking.is_admitted()
             || matches!(asking.body, Body::Taken)

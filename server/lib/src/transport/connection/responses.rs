@@ -30,7 +30,8 @@ const GZIP: Field = (b"grpc-encoding", b"gzip");
 
 /// Ends a call whose response has begun, without the bytes that are still queued.
 pub(super) fn cut(wire: &mut Wire, stream: StreamId, status: &Status) {
-    let (code, text) = ((status.code() as i32).to_string(), grpc::encode_text(status.message()));
+    let code = (status.code() as i32).to_string();
+    let text = grpc::encode_text(status.message());
     wire.end_with_trailers(stream, &[(b"grpc-status", code.as_bytes()), (b"grpc-message", text.as_bytes())]);
 }
 
@@ -170,7 +171,8 @@ impl ResponseState {
     }
 
     pub(super) fn reject(&self, wire: &mut Wire, http_status: &str, status: &Status) {
-        let (code, text) = ((status.code() as i32).to_string(), grpc::encode_text(status.message()));
+        let code = (status.code() as i32).to_string();
+        let text = grpc::encode_text(status.message());
         let fields = [
             (OK.0, http_status.as_bytes()),
             GRPC,

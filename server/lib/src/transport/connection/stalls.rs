@@ -113,7 +113,8 @@ impl Calls {
     fn review_requests(&mut self, timeout: Duration, now: Duration) {
         mutant!(self.listener.mutants(), StalledUploadStays => return);
         for stream in Vec::from_iter(self.incomplete.keys().copied()) {
-            let (is_needed, received) = (self.needs_request(stream), self.open[&stream].asking.received_bytes);
+            let is_needed = self.needs_request(stream);
+            let received = self.open[&stream].asking.received_bytes;
             let progress = self.incomplete.get_mut(&stream).expect("it was listed");
             if timeout <= progress.stalled_for(received, is_needed, now) {
                 self.listener.budget.let_new_calls_pass(Pool::Requests);

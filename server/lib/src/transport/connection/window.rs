@@ -33,7 +33,8 @@ impl Calls {
     }
 
     pub(super) fn shrink_window_if_short(&mut self) {
-        let (configured, window) = (self.listener.limits.stream_window as usize, self.wire.stream_window());
+        let configured = self.listener.limits.stream_window as usize;
+        let window = self.wire.stream_window();
         if configured < window && !self.can_afford(window, self.in_flight.held_bytes) {
             self.set_window(configured);
         }

@@ -250,12 +250,11 @@ impl Connection {
                 _ => "",
             };
             let status = StatusCode::from_bytes(fields[0].1).expect("the first field is the status");
-            let (reason, date) = (
-                status.canonical_reason().unwrap_or_default(),
-                httpdate::HttpDate::from(UNIX_EPOCH + self.epoch + self.now),
-            );
+            let reason = status.canonical_reason().unwrap_or_default();
+            let date = httpdate::HttpDate::from(UNIX_EPOCH + self.epoch + self.now);
             mutant!(self.mutants, Http1ClosesUnannounced => self.is_closing = true);
-            let (minor, code) = (head.minor_version, status.as_str());
+            let minor = head.minor_version;
+            let code = status.as_str();
             self.output
                 .push(format!("HTTP/1.{minor} {code} {reason}\r\ndate: {date}\r\n{connection}{framing_field}").into());
             for (name, value) in &fields[1..] {
@@ -443,7 +442,8 @@ mod tests {
 
     /// Sends each chunk at the given second, and responds to each request. Returns the second at which the connection closes.
     fn end_of(chunks: &[(u64, &[u8])]) -> u64 {
-        let (mut connection, mut input) = (Connection::new(Duration::ZERO, Duration::ZERO), BytesMut::new());
+        let mut connection = Connection::new(Duration::ZERO, Duration::ZERO);
+        let mut input = BytesMut::new();
         let is_closed = |second: &u64| {
             let now = Duration::from_secs(*second);
             chunks.iter().filter(|(at, _)| at == second).for_each(|(_, bytes)| input.extend_from_slice(bytes));

@@ -97,7 +97,9 @@ impl Frames {
         }
         let [first, second, ..] = input[..] else { return Ok(Item::Incomplete) };
         // The reserved bits stay in the opcode, which makes it invalid.
-        let (is_final, opcode, short_len) = (first & FINAL != 0, first & !FINAL, second & !MASKED);
+        let is_final = first & FINAL != 0;
+        let opcode = first & !FINAL;
+        let short_len = second & !MASKED;
         let control_bytes = match opcode {
             _ if second & MASKED == 0 => return Err(StatusCode::BAD_REQUEST),
             CONTINUATION if self.expects_continuation => 0,

@@ -156,7 +156,8 @@ impl Rules<'_> {
         }
         // Unusable certificates are tried last, and only serve to explain a rejection.
         intermediates.sort_by_cached_key(|it| self.check_certificate(&it.parsed).is_err());
-        let (leaf, mut objections) = (Link { der, parsed: leaf }, Vec::new());
+        let leaf = Link { der, parsed: leaf };
+        let mut objections = Vec::new();
         for der in self.trusted {
             let Ok(parsed) = certificate::parse(der) else { continue };
             match self.search(&leaf, &intermediates, &Link { der, parsed }) {
@@ -170,7 +171,9 @@ impl Rules<'_> {
     /// Searches for a valid path from `anchor` down to `leaf`. It reaches every CA once before it tries other paths to them.
     fn search<'c>(&self, leaf: &Link<'c>, intermediates: &[Link<'c>], anchor: &Link<'c>) -> Result<(), Objection> {
         // Each path lists its CAs from the lowest one to the anchor.
-        let (mut paths, mut signatures, mut objection) = (VecDeque::from([vec![anchor]]), 0, Objection::NoPath);
+        let mut paths = VecDeque::from([vec![anchor]]);
+        let mut signatures = 0;
+        let mut objection = Objection::NoPath;
         let mut reached = BTreeSet::new();
         while let Some(path) = paths.pop_front() {
             if SIGNATURES_MAX <= signatures {
@@ -197,8 +200,8 @@ impl Rules<'_> {
 
     fn check_path<'c>(&self, leaf: &Link<'c>, path: &[&Link<'c>]) -> Result<(), Objection> {
         let (anchor, intermediates) = path.split_last().expect("a path has an anchor");
-        let (intermediates, mut cas) =
-            (Vec::from_iter(intermediates.iter().map(|it| it.der)), path.iter().map(|it| &it.parsed));
+        let intermediates = Vec::from_iter(intermediates.iter().map(|it| it.der));
+        let mut cas = path.iter().map(|it| &it.parsed);
         Err(match verify_path(leaf.der, &intermediates, anchor.der, self.now.as_secs() as i64) {
             Ok(()) => return self.check_chain(&leaf.parsed, cas).map_err(Objection::Forbidden),
             Err(Error::NotACa) => Objection::invalid(anchor, MAY_NOT_SIGN),
@@ -232,7 +235,8 @@ impl Rules<'_> {
     /// Checks what every certificate in a chain must satisfy: validity period, revocation and extended key usage.
     fn check_certificate(&self, certificate: &X509Certificate<'_>) -> Result<(), String> {
         if !is_current(certificate, self.now) {
-            let (from, until) = (certificate.validity().not_before, certificate.validity().not_after);
+            let from = certificate.validity().not_before;
+            let until = certificate.validity().not_after;
             return Err(format!("certificate has expired or is not yet valid: it is valid from {from} to {until}"));
         }
         if self.revoked.contains(certificate) {

@@ -14,7 +14,8 @@ use crate::config::tls::{TlsConfig, TlsVersion};
 
 /// Returns the crypto provider with the configured cipher suites, and the configured TLS versions.
 pub fn choose(config: &TlsConfig) -> Result<(Arc<CryptoProvider>, Vec<&'static SupportedProtocolVersion>), String> {
-    let (mut provider, names) = (aws_lc_rs::default_provider(), &config.cipher_suites);
+    let mut provider = aws_lc_rs::default_provider();
+    let names = &config.cipher_suites;
     let known = || aws_lc_rs::ALL_CIPHER_SUITES.iter().map(name_of).collect::<Vec<_>>().join(", ");
     for name in names.iter().filter(|name| !provider.cipher_suites.iter().any(|suite| is_called(suite, name))) {
         if !["TLS_RSA_WITH_", "_CBC_", "_RC4_"].iter().any(|weak| name.contains(weak)) {

@@ -19,7 +19,9 @@ pub fn follow(files: &KeyFiles) -> Result<Arc<Reloading<CertifiedKey>>, String> 
     Reloading::new(vec![files.cert.clone(), files.key.clone()], move || {
         let identity = load(&files)?;
         let own = certificate::parse(&identity.cert[0])?;
-        let (file, from, until) = (&files.cert, own.validity().not_before, own.validity().not_after);
+        let file = &files.cert;
+        let from = own.validity().not_before;
+        let until = own.validity().not_after;
         match certificate::is_current(&own, UnixTime::now()) {
             true => tracing::info!(file, subject = %own.subject(), %until, "using a certificate"),
             false => {

@@ -35,7 +35,8 @@ impl<T: Send + Sync + 'static> Reloading<T> {
         let loaded = stamps(&paths);
         let followed = Arc::new(Reloading(RwLock::new(Arc::new(load()?))));
         if !paths.is_empty() {
-            let (weak, thread) = (Arc::downgrade(&followed), std::thread::Builder::new().name("tls files".into()));
+            let weak = Arc::downgrade(&followed);
+            let thread = std::thread::Builder::new().name("tls files".into());
             thread
                 .spawn(move || follow(&weak, &paths, loaded, load))
                 .map_err(|e| format!("cannot start a thread: {e}"))?;
@@ -55,7 +56,9 @@ fn follow<T>(
     mut loaded: Stamps,
     load: impl Fn() -> Result<T, String>,
 ) {
-    let (files, mut seen, mut refused) = (paths.join(", "), loaded.clone(), None);
+    let files = paths.join(", ");
+    let mut seen = loaded.clone();
+    let mut refused = None;
     for look in 0_u64.. {
         std::thread::sleep(POLL_INTERVAL);
         let Some(followed) = followed.upgrade() else { return };

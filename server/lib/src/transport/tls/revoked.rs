@@ -23,12 +23,13 @@ pub struct Revoked(BTreeMap<Name, BTreeSet<Vec<u8>>>);
 impl Revoked {
     /// Reads a file with one or more lists, in DER or PEM.
     pub fn read(path: &str) -> Result<Revoked, String> {
-        let (bytes, wrong) =
-            (reload::read(path)?, || format!("{path} is not a certificate revocation list in DER or PEM format"));
+        let bytes = reload::read(path)?;
+        let wrong = || format!("{path} is not a certificate revocation list in DER or PEM format");
         let lists: Result<Vec<_>, _> = CertificateRevocationListDer::pem_slice_iter(&bytes).collect();
         let lists = lists.map_err(|_| wrong())?;
         let der = if lists.is_empty() { bytes } else { lists.iter().flat_map(|list| list.to_vec()).collect() };
-        let (mut revoked, mut rest) = (Revoked::default(), &der[..]);
+        let mut revoked = Revoked::default();
+        let mut rest = &der[..];
         loop {
             let (after, list) = CertificateRevocationList::from_der(rest).map_err(|_| wrong())?;
             let mut serials = revoked.0.entry(normalized(list.issuer())).or_default();

@@ -38,7 +38,8 @@ fn find_extension(message: &[u8], wanted: [u8; 2]) -> Option<(usize, &[u8])> {
     [1, 2, 1].into_iter().try_for_each(|width| field(&mut hello, width).map(drop))?;
     let mut extensions = field(&mut hello, 2)?;
     loop {
-        let (kind, content) = (extensions.split_off(..2)?, field(&mut extensions, 2)?);
+        let kind = extensions.split_off(..2)?;
+        let content = field(&mut extensions, 2)?;
         if kind == wanted {
             return Some((kind.as_ptr().addr() - message.as_ptr().addr(), content));
         }

@@ -43,7 +43,8 @@ pub struct Trust {
 impl Trust {
     /// Loads the CA and CRL files of `config`, and reloads them whenever they change.
     pub fn follow(config: &TlsConfig, algorithms: WebPkiSupportedAlgorithms) -> Result<Trust, String> {
-        let (ca, crl) = (config.trusted_ca_file.clone(), config.crl_file.clone());
+        let ca = config.trusted_ca_file.clone();
+        let crl = config.crl_file.clone();
         Ok(Trust {
             trusted: Reloading::new(Vec::from_iter(ca.clone()), move || match &ca {
                 Some(path) => certificate::read_all(path),
@@ -65,7 +66,8 @@ impl Trust {
     /// Returns the verifier for one incoming handshake. It names the CAs that are trusted now, so that a client with
     /// several certificates can choose the right one.
     pub fn for_handshake(&self, hides_server_name: bool) -> Trust {
-        let (trusted, mut hints) = (self.trusted.get(), Vec::new());
+        let trusted = self.trusted.get();
+        let mut hints = Vec::new();
         for known in trusted.iter().filter(|_| self.has_ca_file).flat_map(|der| certificate::parse(der)) {
             hints.push(known.subject().as_raw().to_vec());
             // A client's own certificate can be in the file, and the client selects it by its issuer.
@@ -86,7 +88,8 @@ impl Trust {
         now: UnixTime,
     ) -> Result<(), Error> {
         let shown = parse(der)?;
-        let (trusted, revoked) = (self.trusted.get(), self.revoked.get());
+        let trusted = self.trusted.get();
+        let revoked = self.revoked.get();
         let rules = Rules { trusted: &trusted, revoked: &revoked, role, now };
         rules.verify(der, others).map_err(|why| refusal(&shown, &why))?;
         let is_allowed = match &self.allowed {
@@ -109,7 +112,8 @@ impl Trust {
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
         let algorithms = self.algorithms.mapping.iter().find(|(scheme, _)| *scheme == signed.scheme);
-        let (shown, algorithms) = (parse(shown)?, algorithms.map_or(&[][..], |(_, all)| all));
+        let shown = parse(shown)?;
+        let algorithms = algorithms.map_or(&[][..], |(_, all)| all);
         let key = SubjectPublicKeyInfoDer::from(shown.public_key().raw);
         let key = RawPublicKeyEntity::try_from(&key).map_err(|_| CertificateError::BadEncoding)?;
         let message = if self.hides_server_name { server_name::restored(message) } else { message.into() };
@@ -126,7 +130,8 @@ fn parse(der: &[u8]) -> Result<X509Certificate<'_>, Error> {
 }
 
 fn refusal(shown: &X509Certificate<'_>, why: &str) -> Error {
-    let (subject, issuer) = (shown.subject(), shown.issuer());
+    let subject = shown.subject();
+    let issuer = shown.issuer();
     let reason = io::Error::other(format!(
         "tls: failed to verify certificate: x509: {why}; this is the certificate of {subject}, issued by {issuer}"
     ));
@@ -211,7 +216,8 @@ impl ServerCertVerifier for Trust {
     ) -> Result<ServerCertVerified, Error> {
         if !self.takes_any_server {
             self.verify(shown, others, Role::Server, now)?;
-            let (hosts, name) = (Hosts::of(&parse(shown)?), name.to_str());
+            let hosts = Hosts::of(&parse(shown)?);
+            let name = name.to_str();
             if !hosts.contain(&name) {
                 return Err(refusal(
                     &parse(shown)?,

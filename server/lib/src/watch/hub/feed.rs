@@ -115,8 +115,12 @@ impl Feed {
         responses: IntCounter,
     ) -> Feed {
         let queue = Queue::default();
-        let (signal, name) = (queue.signal.clone(), hub.inner().feeds.insert(queue));
-        let (context, shared, consensus, hub) = (context.clone(), shared.clone(), consensus.clone(), hub.clone());
+        let signal = queue.signal.clone();
+        let name = hub.inner().feeds.insert(queue);
+        let context = context.clone();
+        let shared = shared.clone();
+        let consensus = consensus.clone();
+        let hub = hub.clone();
         Feed { context, shared, consensus, hub, name, signal, responses }
     }
 
@@ -147,7 +151,8 @@ impl MessageSource for Feed {
     }
 
     fn take(&self, bytes: usize, sink: &mut dyn MessageSink) {
-        let (config, batch) = (&self.context.config, self.hub.limits.batch);
+        let config = &self.context.config;
+        let batch = self.hub.limits.batch;
         let unsplit = config.watch_fragment_limit().saturating_sub(HEAD_BYTES_MAX);
         let mut inner = self.hub.inner();
         // Read these under the lock, so that they are at least as recent as the published events.
@@ -169,7 +174,8 @@ impl MessageSource for Feed {
         drop(inner);
 
         let mut head = pb::WatchResponse { header, ..Default::default() }.encode_to_vec();
-        let (common, mut events) = (head.len(), 0);
+        let common = head.len();
+        let mut events = 0;
         for &(call, watch_id, made) in &round.responses {
             head.truncate(common);
             name_watcher(watch_id, &mut head);
@@ -190,14 +196,16 @@ impl Drop for Feed {
 impl Round<'_> {
     fn play(&mut self, inner: &mut Inner, feed: u64, bytes_max: usize, may_serve: impl Fn(&Subscription) -> bool) {
         let queue = inner.feeds.get_mut(feed).expect("the feed is open");
-        let (mut looks, mut bytes) = (thresholds::FED_WATCHERS.get(), 0);
+        let mut looks = thresholds::FED_WATCHERS.get();
+        let mut bytes = 0;
         // Serve each stream at most once: whether its client can accept more is known only after sending.
         for _ in 0..queue.streams.len() {
             let Some(id) = queue.streams.pop_front_if(|_| 0 < looks && bytes < bytes_max) else { break };
             looks -= 1;
             let Some(stream) = inner.streams.get_mut(id.0) else { continue };
             let subscription = stream.subscription.as_mut().expect("a queued stream is subscribed to the feed");
-            let (end, mut is_simple) = (bytes + thresholds::FED_STREAM_BYTES.get(), may_serve(subscription));
+            let end = bytes + thresholds::FED_STREAM_BYTES.get();
+            let mut is_simple = may_serve(subscription);
             while is_simple && let Some(watcher) = stream.ready.front() {
                 let served = self.serve(&mut inner.watchers, watcher, subscription.call);
                 if served.is_some() {

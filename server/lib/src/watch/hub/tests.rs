@@ -96,7 +96,8 @@ impl Rig {
 #[test]
 fn only_the_stream_that_wants_an_event_is_woken() {
     let mut rig = Rig::new();
-    let ((one, wake_one), (two, wake_two)) = (rig.hub.open(), rig.hub.open());
+    let (one, wake_one) = rig.hub.open();
+    let (two, wake_two) = rig.hub.open();
     let a = rig.watch(one, "a", 0);
     rig.watch(two, "b", 0);
     rig.put("a");
@@ -111,7 +112,8 @@ fn only_the_stream_that_wants_an_event_is_woken() {
 fn watchers_of_a_stream_take_turns() {
     let mut rig = Rig::new();
     let (stream, _) = rig.hub.open();
-    let (a, b) = (rig.watch(stream, "a", 0), rig.watch(stream, "b", 0));
+    let a = rig.watch(stream, "a", 0);
+    let b = rig.watch(stream, "b", 0);
     rig.put("a");
     rig.put("b");
     assert_eq!(rig.pull(stream), Some((a, vec![2])));
@@ -171,7 +173,8 @@ fn progress_waits_for_what_is_still_to_be_pulled() {
 fn a_cancelled_watcher_and_a_closed_stream_leave_nothing_behind() {
     let mut rig = Rig::new();
     let (stream, _) = rig.hub.open();
-    let (a, b) = (rig.watch(stream, "a", 0), rig.watch(stream, "b", 0));
+    let a = rig.watch(stream, "a", 0);
+    let b = rig.watch(stream, "b", 0);
     rig.put("a");
     rig.put("b");
     rig.hub.cancel(stream, a);
@@ -220,7 +223,8 @@ fn slow_watchers_of_a_stream_catch_up_by_turns() {
     let all = |start_revision| WatchSpec { start_revision, ..WatchSpec::from_now(Interval::from_wire(b"0", &[0])) };
     let watchers = [1, 1_000].map(|start| rig.hub.create(stream, 0, all(start)).expect("there is room").0);
     let mut catch_up = CatchUp::new(Budget::unlimited().account(), Mutants::NONE);
-    let (mut seen, mut batches) = (BTreeMap::from([(watchers[0], 2), (watchers[1], 1_000)]), 0);
+    let mut seen = BTreeMap::from([(watchers[0], 2), (watchers[1], 1_000)]);
+    let mut batches = 0;
     while let Some((watcher, Delivery::Missed(spec, missed))) =
         rig.hub.pull(stream, || rig.store.compacted(), Mutants::NONE).pop()
     {
@@ -242,7 +246,8 @@ fn parts_while_catching_up(spec_of: impl Fn(usize) -> WatchSpec) -> Vec<usize> {
     let mut rig = Rig::new();
     (0..2_500).for_each(|key| rig.put(&format!("{key:04}")));
     rig.restart_ring();
-    let (mut catching_up, mut used) = (Vec::new(), Vec::new());
+    let mut catching_up = Vec::new();
+    let mut used = Vec::new();
     for number in 0..100 {
         let (stream, _) = rig.hub.open();
         rig.hub.create(stream, 0, spec_of(number)).expect("there is room");

@@ -3,7 +3,8 @@ use bytes::Bytes;
 use super::*;
 
 fn request(key: &'static str, range_end: &'static str) -> pb::WatchCreateRequest {
-    let (key, range_end) = (Bytes::from_static(key.as_bytes()), Bytes::from_static(range_end.as_bytes()));
+    let key = Bytes::from_static(key.as_bytes());
+    let range_end = Bytes::from_static(range_end.as_bytes());
     pb::WatchCreateRequest { key, range_end, ..Default::default() }
 }
 

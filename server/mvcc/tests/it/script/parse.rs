@@ -174,7 +174,10 @@ fn txn_of(words: &mut Words, pool: &Pool) -> Txn {
 }
 
 fn compare_of(words: &mut Words) -> Compare {
-    let (field, range, sign, operand) = (next(words), next(words), next(words), next(words));
+    let field = next(words);
+    let range = next(words);
+    let sign = next(words);
+    let operand = next(words);
     let target = match field.as_str() {
         "version" => CompareTarget::Version(number(&operand)),
         "create" => CompareTarget::Create(number(&operand)),

@@ -62,14 +62,17 @@ fn one(response: &Response, revision: Revision, pool: &Pool, out: &mut String) {
 pub fn leases(store: &Store, out: &mut String) {
     for (id, lease) in store.leases() {
         let keys: Vec<String> = lease.keys().map(|key| key.escape_ascii().to_string()).collect();
-        let (ttl, left, index) = (lease.ttl_seconds, lease.remaining_seconds, lease.granted_at);
+        let ttl = lease.ttl_seconds;
+        let left = lease.remaining_seconds;
+        let index = lease.granted_at;
         writeln!(out, "lease {} ttl={ttl} remaining={left} granted_at={index} keys=[{}]", id.0, keys.join(" "))
             .unwrap();
     }
 }
 
 pub fn versions(store: &Store, pool: &Pool, out: &mut String) {
-    let (floor, usage) = (store.compacted().0, store.usage());
+    let floor = store.compacted().0;
+    let usage = store.usage();
     let bytes = usage.key_bytes + usage.value_bytes;
     writeln!(out, "floor {floor}, {} keys, {} versions, {bytes} bytes", store.key_count(), usage.versions).unwrap();
     for VersionRow { key, main, sub, kind, .. } in store.versions() {

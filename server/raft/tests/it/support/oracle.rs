@@ -124,7 +124,8 @@ impl Oracle {
                 let same = |index: &u64| a.term_at(Index(*index)) == b.term_at(Index(*index));
                 let Some(agree) = (first.0..=last.0).rev().find(same) else { continue };
                 for index in first.0..=agree {
-                    let (ours, theirs) = (a.entry(Index(index)), b.entry(Index(index)));
+                    let ours = a.entry(Index(index));
+                    let theirs = b.entry(Index(index));
                     self.require(ours == theirs, || {
                         format!("logs agree at {agree}, but not at {index}: {ours:?} {theirs:?}")
                     });

@@ -94,7 +94,8 @@ impl Run {
         let voters = if plan.changes { rng.pick(&[1, 2, 3, 3, 4, 5]) } else { rng.pick(&[1, 3, 3, 3, 3, 5]) };
         let learners = rng.pick(&[0, 0, 1]);
         let members = if plan.changes { (voters + learners + rng.below(3)).clamp(3, 7) } else { voters + learners };
-        let (pre_vote, check_quorum) = (!rng.one_in(3), !rng.one_in(3));
+        let pre_vote = !rng.one_in(3);
+        let check_quorum = !rng.one_in(3);
         let small = rng.one_in(2);
         let mut cluster = Cluster::new(voters, learners, |id| Config {
             pre_vote,
@@ -236,7 +237,8 @@ impl Run {
                     let kinds = [MemberChange::AddVoter, MemberChange::AddVoter, MemberChange::AddLearner];
                     if self.rng.one_in(3) { MemberChange::Remove(member) } else { self.rng.pick(&kinds)(member) }
                 };
-                let (first, more) = (change(), [change(), change()]);
+                let first = change();
+                let more = [change(), change()];
                 let more = &more[..self.rng.pick(&[0, 0, 1, 2])];
                 let changes = [&[first], more].concat();
                 let leader = leader.unwrap_or(id);
@@ -335,7 +337,8 @@ impl Run {
 
     fn fail(&mut self, what: String) {
         let show = |(id, raft): (NodeId, &Raft)| {
-            let (config, last_term) = (show_configuration(raft.configuration()), raft.term_at(raft.last_index()));
+            let config = show_configuration(raft.configuration());
+            let last_term = raft.term_at(raft.last_index());
             let standing = describe(&raft.soft_state());
             format!(
                 "n{id} {standing}, {config}@{}, last {}@{}, committed {}",

@@ -16,7 +16,8 @@ use crate::image::Image;
 
 impl Tree {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<OpenFile> {
-        let (mut state, (view, durable)) = (self.state(), Default::default());
+        let mut state = self.state();
+        let (view, durable) = Default::default();
         let inode = match state.follow(path) {
             Err(_) if mode == OpenMode::Create => state.add_new(path, Node::File { view, durable })?,
             found => found?,
@@ -27,7 +28,8 @@ impl Tree {
 
 impl FileSystem for Tree {
     fn metadata(&self, path: &Path) -> io::Result<Metadata> {
-        let (state, mut found) = (self.state(), Metadata::default());
+        let state = self.state();
+        let mut found = Metadata::default();
         let inode = state.get(&state.entry(path)?)?;
         found.is_dir = matches!(state.nodes[inode], Node::Dir);
         found.is_file = matches!(state.nodes[inode], Node::File { .. });
@@ -74,7 +76,9 @@ impl FileSystem for Tree {
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         let mut state = self.state();
-        let (inode, from, to) = (state.get(&state.entry(from)?)?, state.entry(from)?, state.entry(to)?);
+        let inode = state.get(&state.entry(from)?)?;
+        let from = state.entry(from)?;
+        let to = state.entry(to)?;
         if state.get(&to).is_ok_and(|old| matches!(state.nodes[old], Node::Dir)) {
             return Err(ErrorKind::IsADirectory.into());
         }
@@ -83,7 +87,8 @@ impl FileSystem for Tree {
 
     fn exchange(&self, one: &Path, other: &Path) -> io::Result<()> {
         let mut state = self.state();
-        let (one, other) = (state.entry(one)?, state.entry(other)?);
+        let one = state.entry(one)?;
+        let other = state.entry(other)?;
         let inodes = (state.get(&one)?, state.get(&other)?);
         state.change(vec![(one, Some(inodes.1)), (other, Some(inodes.0))])
     }

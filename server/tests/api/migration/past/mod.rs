@@ -42,7 +42,8 @@ const DISAGREEMENT: &str = "member list and its Raft configuration disagree";
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cluster_with_a_random_past_moves_and_returns() {
     let variable = |name, default: &str| std::env::var(name).unwrap_or_else(|_| default.into());
-    let (seeds, versions) = (variable("MIGRATION_PASTS", "11..12"), variable("MIGRATION_VERSIONS", "3.7.3"));
+    let seeds = variable("MIGRATION_PASTS", "11..12");
+    let versions = variable("MIGRATION_VERSIONS", "3.7.3");
     let (first, end) = seeds.split_once("..").expect("MIGRATION_PASTS is a range");
     for seed in first.parse::<u64>().unwrap()..end.parse().unwrap() {
         let Some(mut operator) = Operator::start(seed, &versions, [5, 25, 10_000][seed as usize % 3]).await else {
@@ -86,7 +87,8 @@ async fn import(operator: &mut Operator, is_snapshot_lost: bool) {
         operator.remove(at).await;
         operator.settle().await;
     }
-    let (is_mislisted, backup) = (operator.find(Role::Mislisted).is_some(), operator.save());
+    let is_mislisted = operator.find(Role::Mislisted).is_some();
+    let backup = operator.save();
     let mut random = operator.random.clone();
     operator.each(|node| {
         match preflight(node) {
@@ -137,7 +139,8 @@ async fn export(operator: &mut Operator) {
 async fn describe(operator: &Operator) -> Vec<String> {
     operator.settle().await;
     let listed = |(at, role): (&usize, &Role)| (operator.cluster.nodes[*at].name.clone(), *role == Role::Learner);
-    let (expected_roles, mut descriptions) = (BTreeSet::from_iter(operator.roles.iter().map(listed)), Vec::new());
+    let expected_roles = BTreeSet::from_iter(operator.roles.iter().map(listed));
+    let mut descriptions = Vec::new();
     for (at, role) in &operator.roles {
         let client = operator.client(*at).await;
         let describe = async || {
@@ -146,7 +149,8 @@ async fn describe(operator: &Operator) -> Vec<String> {
             if *role != Role::Voter {
                 return Ok(format!("{keys:?}"));
             }
-            let (hash, list) = (client.hash_kv(0).await?, client.member_list().await?);
+            let hash = client.hash_kv(0).await?;
+            let list = client.member_list().await?;
             let list = || list.members().iter();
             assert_eq!(BTreeSet::from_iter(list().map(|it| (it.name().to_owned(), it.is_learner()))), expected_roles);
             let members = Vec::from_iter(list().map(|it| (it.id(), it.peer_urls(), it.client_urls())));

@@ -60,7 +60,8 @@ pub struct Operator {
 
 /// Repeats a call until it succeeds, because any step can cause an election.
 pub async fn retry<T>(what: &str, call: impl AsyncFn() -> Result<T, Error>) -> T {
-    let (mut result, mut last) = (None, String::new());
+    let mut result = None;
+    let mut last = String::new();
     until(what, async || {
         match call().await.map_err(|error| error.to_string()) {
             Ok(value) => result = Some(value),
@@ -90,7 +91,8 @@ impl Operator {
             Some((minor, oracle_program(version, "etcd")?.parent()?.to_owned()))
         };
         let releases: BTreeMap<_, _> = versions.split(',').map(release).collect::<Option<_>>()?;
-        let (mut random, mut cluster) = (Xoshiro256PlusPlus::seed_from_u64(seed), Cluster::new(MACHINES));
+        let mut random = Xoshiro256PlusPlus::seed_from_u64(seed);
+        let mut cluster = Cluster::new(MACHINES);
         let minor = *releases.keys().nth(random.random_range(0..releases.len()))?;
         println!("seed {seed}: etcd 3.{minor}, a snapshot every {snapshot_count} entries");
         let flags = format!(
@@ -186,7 +188,8 @@ impl Operator {
 
     /// Saves a snapshot file.
     pub fn save(&self) -> PathBuf {
-        let (file, endpoint) = (self.cluster.directory().join("backup.db"), &self.cluster.nodes[self.voter()].endpoint);
+        let file = self.cluster.directory().join("backup.db");
+        let endpoint = &self.cluster.nodes[self.voter()].endpoint;
         output(Command::new(self.program("etcdctl")).args(["--endpoints", endpoint, "snapshot", "save"]).arg(&file))
             .unwrap();
         file
@@ -210,15 +213,16 @@ impl Operator {
     }
 
     async fn step(&mut self, step: Step) {
-        let (client, number) = (self.client(self.voter()).await, self.random.random_range(0..1_000_usize));
+        let client = self.client(self.voter()).await;
+        let number = self.random.random_range(0..1_000_usize);
         let any = *self.roles.keys().nth(number % self.roles.len()).unwrap();
         let learner = self.find(Role::Learner).or(self.find(Role::Mislisted));
         match step {
             Step::Write => write(&client, number).await,
             Step::Compact => {
                 let now = retry("a read", async || client.get("key", None).await).await.header().unwrap().revision();
-                let (revision, options) =
-                    ((now - number as i64 % 3).max(1), || CompactionOptions::new().with_physical());
+                let revision = (now - number as i64 % 3).max(1);
+                let options = || CompactionOptions::new().with_physical();
                 retry_unless("compact", "compacted", async || client.compact(revision, Some(options())).await).await;
             }
             Step::AddRole => {
@@ -230,7 +234,8 @@ impl Operator {
                 let Some(at) = (0..MACHINES).find(|at| !self.roles.contains_key(at)) else { return };
                 // etcd derives the ID from the URL and the current second, and never reuses one.
                 self.cluster.nodes[at].moves();
-                let (url, options) = (&self.cluster.nodes[at].peer, || Some(MemberAddOptions::new().with_is_learner()));
+                let url = &self.cluster.nodes[at].peer;
+                let options = || Some(MemberAddOptions::new().with_is_learner());
                 retry_unless("member add", "exist", async || client.member_add([url], options()).await).await;
                 self.settle().await;
                 self.roles.insert(at, Role::Learner);
@@ -312,7 +317,8 @@ impl Operator {
     }
 
     async fn restore(&mut self, with_bump: bool) {
-        let (file, tool) = (self.save(), self.program(if self.minor == 4 { "etcdctl" } else { "etcdutl" }));
+        let file = self.save();
+        let tool = self.program(if self.minor == 4 { "etcdctl" } else { "etcdutl" });
         self.each(Node::kill);
         self.each(|node| node.wipe());
         self.choose_initial_members();

@@ -40,7 +40,8 @@ impl Marks {
     /// number by which the runs differ. Returns `None` if all marks that both runs have are equal.
     pub fn divergence(&self, other: &Marks) -> Option<(u64, u64)> {
         let every = self.every.max(other.every);
-        let (a, b) = (self.coarser(every), other.coarser(every));
+        let a = self.coarser(every);
+        let b = other.coarser(every);
         let same = a.hashes.iter().zip(&b.hashes).take_while(|(a, b)| a == b).count() as u64;
         let is_parted = same < a.hashes.len().min(b.hashes.len()) as u64;
         is_parted.then_some((same * every, (same + 1) * every))

@@ -190,7 +190,8 @@ impl Recorder {
     pub fn aside(&mut self, at: Duration, kind: &'static str, detail: impl FnOnce() -> serde_json::Value) {
         if self.trace.is_some() {
             self.aside_at = self.aside_at.max(at);
-            let (number, at) = (self.events.saturating_sub(1), self.aside_at.as_nanos());
+            let number = self.events.saturating_sub(1);
+            let at = self.aside_at.as_nanos();
             let line = format!("{{\"n\":{number},\"at_ns\":{at},\"aside\":\"{kind}\",\"detail\":{}}}\n", detail());
             self.write(&line);
         }
@@ -236,7 +237,8 @@ impl Recorder {
 
     /// Returns the hashes of the run so far.
     pub fn summary(&self) -> ChainSummary {
-        let (checkpoints, marks) = (self.checkpoints.clone(), self.marks.clone());
+        let checkpoints = self.checkpoints.clone();
+        let marks = self.marks.clone();
         ChainSummary { hash: self.chain.hash(), events: self.events, checkpoints, marks }
     }
 }
@@ -255,7 +257,8 @@ mod tests {
 
     #[test]
     fn equal_events_give_equal_chains_and_the_first_difference_shows_in_its_checkpoint() {
-        let (mut a, mut b) = (Recorder::new(Default::default()), Recorder::new(Default::default()));
+        let mut a = Recorder::new(Default::default());
+        let mut b = Recorder::new(Default::default());
         record(&mut a, 0..5000);
         record(&mut b, 0..5000);
         assert_eq!(a.summary(), b.summary());

@@ -87,14 +87,16 @@ impl Story {
     /// Reports that n1 has applied the next entry.
     fn apply(&mut self, revision: i64, cause: Cause, writes: &[Write]) {
         self.index.0 += 1;
-        let (revision, writes) = (Revision(revision), Some(writes.to_vec()));
+        let revision = Revision(revision);
+        let writes = Some(writes.to_vec());
         let applied = Applied { index: self.index, revision, cause, writes, ..Applied::default() };
         self.see(Observation::Applied { member: N1, applied });
     }
 
     /// Restores a backup of `revision`. The history must begin with [`Checkers::expect_rollback`].
     fn roll_back(&mut self, revision: i64) {
-        let (at, revision) = (self.tick(), Revision(revision));
+        let at = self.tick();
+        let revision = Revision(revision);
         let (index, compacted, leases) = Default::default();
         self.checkers.roll_back(at, &Rollback::Backup { index, revision, head: revision, compacted, leases });
     }
@@ -157,7 +159,8 @@ fn rows(kvs: &[KeyValue]) -> Body {
 
 /// Returns the first version of a key, which was created at `revision`.
 fn row(key: &'static str, value: &'static str, revision: i64) -> KeyValue {
-    let (created, modified) = (Revision(revision), Revision(revision));
+    let created = Revision(revision);
+    let modified = Revision(revision);
     KeyValue { key: key.into(), value: value.into(), created, modified, version: 1, lease: LeaseId::NONE }
 }
 

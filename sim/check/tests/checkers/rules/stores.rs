@@ -23,7 +23,8 @@ fn a_backup_can_be_restored() {
 
 #[test]
 fn a_restored_cluster_has_the_keys_of_the_original_at_each_revision() {
-    let (a, b) = (|| row("a", "1", 2), || row("b", "2", 3));
+    let a = || row("a", "1", 2);
+    let b = || row("b", "2", 3);
     for (revision, kvs, message) in [
         (3, vec![a(), b()], None),
         (3, vec![a()], Some(r#"at r3: it has no further key where the original had b"b""#)),

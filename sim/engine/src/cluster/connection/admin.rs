@@ -147,7 +147,8 @@ impl Connection {
     /// Downloads a complete snapshot file. Also returns the revision in the response header.
     pub async fn save(&self) -> Result<(bytes::Bytes, i64), tonic::Status> {
         let mut pieces = self.snapshot().await?;
-        let (mut file, mut last) = (Vec::new(), None);
+        let mut file = Vec::new();
+        let mut last = None;
         while let Some(piece) = pieces.message().await? {
             file.extend_from_slice(piece.blob());
             // The checksum follows the chunk whose `remaining_bytes` is 0.

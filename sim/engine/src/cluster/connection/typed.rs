@@ -84,7 +84,8 @@ fn delete(delete: &DeleteRange) -> Option<api::DeleteOptions> {
 }
 
 fn compare(compare: &Compare) -> api::Compare {
-    let (KeyRange { key, end }, op) = (&compare.keys, convert::compare(compare).result());
+    let KeyRange { key, end } = &compare.keys;
+    let op = convert::compare(compare).result();
     let single = match &compare.target {
         Target::Version(version) => api::Compare::version(&key[..], op, *version),
         Target::Created(revision) => api::Compare::create_revision(&key[..], op, revision.0),
@@ -115,8 +116,11 @@ fn txn(request: &Txn) -> api::Txn {
 
 /// Converts a key-value pair of the typed API.
 pub fn key_value(kv: api::KeyValue) -> KeyValue {
-    let (created, modified) = (Revision(kv.create_revision()), Revision(kv.mod_revision()));
-    let (version, lease, (key, value)) = (kv.version(), LeaseId(kv.lease()), kv.into_key_value());
+    let created = Revision(kv.create_revision());
+    let modified = Revision(kv.mod_revision());
+    let version = kv.version();
+    let lease = LeaseId(kv.lease());
+    let (key, value) = kv.into_key_value();
     KeyValue { key: key.into(), value: value.into(), created, modified, version, lease }
 }
 
@@ -146,7 +150,8 @@ fn txn_reply(response: &api::TxnResponse) -> TxnReply {
 /// Converts a response header of the typed API.
 pub fn header(header: Option<&api::ResponseHeader>) -> pb::ResponseHeader {
     let header = header.cloned().unwrap_or_default();
-    let (cluster_id, member_id) = (header.cluster_id(), header.member_id());
+    let cluster_id = header.cluster_id();
+    let member_id = header.member_id();
     pb::ResponseHeader { cluster_id, member_id, revision: header.revision(), raft_term: header.raft_term() }
 }
 

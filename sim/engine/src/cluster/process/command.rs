@@ -10,7 +10,8 @@ use crate::cluster::machine::name;
 impl ProcessCluster {
     /// Returns the command that starts the machine's next process.
     pub(super) fn command(&self, number: u64) -> Command {
-        let (store, values) = (&self.env.store, self.values(number));
+        let store = &self.env.store;
+        let values = self.values(number);
         let mut command = match self.env.old.as_ref().filter(|_| self.machine(number).runs_old_binary()) {
             Some(old) => Command::new(old),
             None => Command::new(expand(&store.command[0], &values)),
@@ -26,7 +27,8 @@ impl ProcessCluster {
 
     /// Returns the command that restores a snapshot file on a machine.
     pub(super) fn restore_command(&self, number: u64, snapshot: &std::path::Path, bump: u64) -> Option<Command> {
-        let (store, mut values) = (&self.env.store, self.values(number));
+        let store = &self.env.store;
+        let mut values = self.values(number);
         values.extend([("snapshot", snapshot.display().to_string()), ("bump_revision", bump.to_string())]);
         let mut command = Command::new(store.restore_binary()?);
         command.args(store.restore_command[1..].iter().map(|argument| expand(argument, &values)));
@@ -35,8 +37,10 @@ impl ProcessCluster {
 
     /// Returns the value of each placeholder.
     fn values(&self, number: u64) -> Vec<(&'static str, String)> {
-        let (machine, settings) = (self.machine(number), &self.settings);
-        let (options, tick) = (machine.start_options().clone(), settings.tick.to_std());
+        let machine = self.machine(number);
+        let settings = &self.settings;
+        let options = machine.start_options().clone();
+        let tick = settings.tick.to_std();
         let members = options.members.iter().map(|n| format!("{}={}", name(*n), self.peer_url(*n)));
         let admin = self.admin_tls().map(|_| format!(",{}", self.direct_url(number)));
         vec![

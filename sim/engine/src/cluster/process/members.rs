@@ -180,7 +180,9 @@ impl Cluster for ProcessCluster {
             names.learn(machine.number, member_id(&[url(machine.ports.peer_proxy)], TOKEN, None));
             names.joined(machine.number);
         }
-        let (run_log, settings, env) = (run_log.clone(), settings.clone(), env.clone());
+        let run_log = run_log.clone();
+        let settings = settings.clone();
+        let env = env.clone();
         let (restores, is_restoring) = Default::default();
         ProcessCluster {
             restores,
@@ -252,11 +254,15 @@ impl Cluster for ProcessCluster {
         let incarnation = Incarnation { process: Arc::default(), over: Arc::default() };
         *machine.incarnation.lock().expect("one thread") = Some(incarnation.clone());
         let before = machine.before.lock().expect("one thread").clone();
-        let (command, log) = (self.command(number), self.directory.join(format!("{}.log", name(number))));
-        let (observer, run_log, port) = (Arc::clone(&machine.observer), self.run_log.clone(), machine.ports.client);
+        let command = self.command(number);
+        let log = self.directory.join(format!("{}.log", name(number)));
+        let observer = Arc::clone(&machine.observer);
+        let run_log = self.run_log.clone();
+        let port = machine.ports.client;
         let connection =
             Connection::pinned(&self.direct_url(number), |name| self.client_options(name), self.run_log.time().clone());
-        let (member, server) = (self.net.member(number).clone(), command.get_program().to_owned());
+        let member = self.net.member(number).clone();
+        let server = command.get_program().to_owned();
         let binary = if machine.runs_old_binary() { "the old binary" } else { &self.env.store.name };
         self.run_log.aside("starting", || serde_json::json!({"node": number, "release": binary}));
         let has_program = self.env.has_program;
@@ -278,7 +284,8 @@ impl Cluster for ProcessCluster {
             run_log.aside("booted", || serde_json::json!({"node": number}));
             run_log.happened("boot", Some(number));
             run_log.observe(Observation::Booted { member: MemberId(number), found: Booted::default() });
-            let (alive, over) = (Arc::clone(&process), Arc::clone(&incarnation.over));
+            let alive = Arc::clone(&process);
+            let over = Arc::clone(&incarnation.over);
             let is_running = move || alive.end().is_none() && !over.load(Ordering::Relaxed);
             tokio::spawn(Arc::clone(&observer).watch(connection, port, has_program, is_running));
             let mut ended = process.ended();
@@ -387,7 +394,8 @@ impl ProcessCluster {
         self.machines.iter().for_each(|machine| self.kill(machine.number, Crash::Kill));
         self.end().await;
         self.restores.fetch_add(1, Ordering::Relaxed);
-        let (path, numbers) = (self.directory.join("snapshot.db"), 1..=self.settings.nodes);
+        let path = self.directory.join("snapshot.db");
+        let numbers = 1..=self.settings.nodes;
         std::fs::write(&path, file).map_err(|error| format!("cannot write {}: {error}", path.display()))?;
         for number in numbers.clone() {
             self.wipe(number);

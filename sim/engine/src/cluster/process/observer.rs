@@ -179,7 +179,8 @@ impl MemberObserver {
 
     fn record_status(&self, status: &pb::StatusResponse) {
         let header = status.header.unwrap_or_default();
-        let (id, number) = (header.member_id, self.number.0);
+        let id = header.member_id;
+        let number = self.number.0;
         self.names.learn(number, id);
         self.names.set_learner(number, status.is_learner);
         // A new leader's term is unknown until it has applied an entry of that term.

@@ -101,7 +101,8 @@ impl Proxies {
     /// Creates the proxies' thread for this many machines.
     pub fn new(machines: u64, run_log: &RunLog, draws: &Draws) -> Proxies {
         let members = (0..machines).map(|_| watch::Sender::new(None)).collect();
-        let (time, draws) = (run_log.time().clone(), draws.clone());
+        let time = run_log.time().clone();
+        let draws = draws.clone();
         let shared =
             Arc::new(Shared { faults: watch::Sender::default(), busy: Mutex::default(), members, time, draws });
         let runtime = tokio::runtime::Builder::new_multi_thread()
@@ -138,7 +139,8 @@ impl Proxies {
 
     /// Starts a fault on a link. The rule applies to all kinds of message.
     pub fn add_rule(&self, Rule { from, to, kinds, effect }: Rule) -> RuleId {
-        let (id, kinds) = (self.change(Faults::next_id), Vec::from_iter(kinds.names()));
+        let id = self.change(Faults::next_id);
+        let kinds = Vec::from_iter(kinds.names());
         self.run_log
             .aside("trouble", || json!({"id": id, "what": effect.name(), "from": from.0, "to": to.0, "kinds": kinds}));
         self.change(|faults| faults.active.insert(id, (Path::Link(from.0, to.0), effect)));
@@ -240,7 +242,8 @@ pub async fn listen(
 /// Returns the index of the process tree that has opened an accepted connection.
 #[allow(clippy::disallowed_methods, reason = "reading /proc takes milliseconds")]
 pub async fn owner(socket: &TcpStream, roots: Vec<Option<u32>>) -> Option<usize> {
-    let (from, to) = (socket.peer_addr().ok()?.port(), socket.local_addr().ok()?.port());
+    let from = socket.peer_addr().ok()?.port();
+    let to = socket.local_addr().ok()?.port();
     tokio::task::spawn_blocking(move || processes::socket_owner(from, to, &roots)).await.ok()?
 }
 
@@ -263,12 +266,13 @@ impl Shared {
         } else {
             [Path::Requests(member), Path::Responses(member)]
         };
-        let ((from_dialer, to_dialer), (from_target, to_target)) = (dialer.split(), target.split());
+        let (from_dialer, to_dialer) = dialer.split();
+        let (from_target, to_target) = target.split();
         let mut faults = self.faults.subscribe();
         let is_reset =
             |faults: &Faults| paths.iter().any(|path| faults.resets.get(path).is_some_and(|reset| id < *reset));
-        let (there, back) =
-            (self.pump(from_dialer, to_target, paths[0], id), self.pump(from_target, to_dialer, paths[1], id));
+        let there = self.pump(from_dialer, to_target, paths[0], id);
+        let back = self.pump(from_target, to_dialer, paths[1], id);
         tokio::select! {
             biased;
             _ = async { faults.wait_for(is_reset).await.is_ok() } => {}
@@ -318,7 +322,8 @@ impl Shared {
 
     /// Returns when bytes that were read at `read_at` arrive.
     fn due(&self, path: Path, read_at: Duration, bytes: usize) -> Duration {
-        let (mut delay, mut bandwidth) = (Duration::ZERO, u64::MAX);
+        let mut delay = Duration::ZERO;
+        let mut bandwidth = u64::MAX;
         for effect in self.faults.borrow().effects(path) {
             match effect {
                 Effect::Slow(add) => delay += self.draws.within(self.draws.label("proxy/delay"), add),

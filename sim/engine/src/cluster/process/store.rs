@@ -141,7 +141,8 @@ fn placeholders(template: &str) -> impl Iterator<Item = &str> {
 
 /// Replaces the placeholders in a template.
 pub fn expand(template: &str, values: &[(&str, String)]) -> String {
-    let (mut text, mut rest) = (String::new(), template);
+    let mut text = String::new();
+    let mut rest = template;
     while let Some((before, after)) = rest.split_once('{') {
         text.push_str(before);
         let named = after.split_once('}').filter(|_| !before.ends_with('$'));

@@ -54,7 +54,8 @@ impl Certificates {
             Ok((files, certificate, key))
         };
         let ((server, certificate, key), (client, ..), (root, ..)) = (issue("server")?, issue("client")?, issue(ROOT)?);
-        let (provider, mut roots) = (Arc::new(crypto::aws_lc_rs::default_provider()), RootCertStore::empty());
+        let provider = Arc::new(crypto::aws_lc_rs::default_provider());
+        let mut roots = RootCertStore::empty();
         roots.add(issuer.der().clone())?;
         let verifier =
             WebPkiClientVerifier::builder_with_provider(roots.into(), provider.clone()).allow_unauthenticated();

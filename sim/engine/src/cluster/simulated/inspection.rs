@@ -23,7 +23,8 @@ use crate::observe::status::role_name;
 
 /// Arranges for the state to be read at the requested time. The run must be traced.
 pub fn schedule(cluster: &Arc<SimCluster>, request: &Request) {
-    let (cluster, request) = (Arc::downgrade(cluster), request.clone());
+    let cluster = Arc::downgrade(cluster);
+    let request = request.clone();
     server_log::set_level(request.log_level.parse().expect("the command line offers only valid levels"));
     server_log::call_after(request.at, move || cluster.upgrade().into_iter().for_each(|it| read(&it, &request)));
 }
@@ -58,8 +59,10 @@ fn member(names: &Names, machine: &Machine<SimHost>, request: &Request) -> Membe
 }
 
 fn state(names: &Names, machine: &Machine<SimHost>, inspector: &Inspector) -> State {
-    let (status, state) = (inspector.raft_status(), inspector.shared().state());
-    let (store, configuration) = (&state.store, &state.cluster().configuration);
+    let status = inspector.raft_status();
+    let state = inspector.shared().state();
+    let store = &state.store;
+    let configuration = &state.cluster().configuration;
     let [voters, outgoing_voters, learners] = [&configuration.voters, &configuration.outgoing, &configuration.learners]
         .map(|ids| {
             let mut numbers = Vec::from_iter(ids.iter().map(|id| names.number(id.0)));

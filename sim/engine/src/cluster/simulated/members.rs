@@ -156,7 +156,8 @@ impl Cluster for SimCluster {
             reorder: settings.net.reorder.0,
             bandwidth: settings.net.bandwidth.map(|bytes| bytes.0),
         };
-        let (record, who) = (run_log.clone(), names.clone());
+        let record = run_log.clone();
+        let who = names.clone();
         let contacts = Contacts::default();
         let tapped = contacts.clone();
         let net = SimNet::start(
@@ -240,7 +241,8 @@ impl Cluster for SimCluster {
     ) -> ConnectOptions {
         let streams = self.net.streams();
         let network = location.map_or_else(|| streams.connector(None, name), |at| connector_at(streams, at, name));
-        let (time, draws) = (self.run_log.time().clone(), self.draws.clone());
+        let time = self.run_log.time().clone();
+        let draws = self.draws.clone();
         self.base_options().with_connector(Arc::new(gateway::Adapter { protocol, network, time, draws }))
     }
 
@@ -303,7 +305,8 @@ impl Cluster for SimCluster {
         let seed = self.draws.draw(self.draws.label(&format!("node/n{number}/seed")));
         // Get a new handle, because tasks spawned on the handle of a killed machine never run.
         let node = Handle::current().get_node(machine.node.id()).expect("the machine exists");
-        let (clock, uses_connections) = (Arc::new(machine.clock.clone()), machine.transport != Transport::Messages);
+        let clock = Arc::new(machine.clock.clone());
+        let uses_connections = machine.transport != Transport::Messages;
         let has_proxy = machine.transport == Transport::Proxied;
         let env = Env {
             disk: machine.disk.mount(),
@@ -337,7 +340,8 @@ impl Cluster for SimCluster {
         let observer = machine.observer.clone();
         let joins = machine.start_options().joins;
         let start = Start { config, limits: self.limits.clone(), env, observer: observer.clone() };
-        let (net, rejoin) = (self.net.clone(), machine.rejoin.clone());
+        let net = self.net.clone();
+        let rejoin = machine.rejoin.clone();
         node.spawn(async move {
             let started = builds::serve(is_previous, start).await;
             let has_failed_to_start = started.is_err();
@@ -506,7 +510,8 @@ impl Cluster for SimCluster {
 
     /// Records a violation if the request is rejected with "unhealthy cluster" without a reason.
     async fn watch_add<T>(&self, call: impl Future<Output = Result<T, tonic::Status>>) -> Result<T, tonic::Status> {
-        let (sent, before) = (self.run_log.now(), self.healthy_leader());
+        let sent = self.run_log.now();
+        let before = self.healthy_leader();
         let outcome = call.await;
         if let Some(leader) = before
             && outcome.as_ref().is_err_and(|status| status.message().contains("unhealthy cluster"))
@@ -531,7 +536,9 @@ impl SimCluster {
     /// Returns the leader if, by etcd's rule, it currently has no reason to reject a new member with "unhealthy
     /// cluster".
     fn healthy_leader(&self) -> Option<u64> {
-        let (leader, now, configuration) = (self.leader()?, self.run_log.now(), self.names.configuration());
+        let leader = self.leader()?;
+        let now = self.run_log.now();
+        let configuration = self.names.configuration();
         let config = &self.machine(leader).config;
         // The margin covers the drift of clocks, and the tick at which a member notices a connection.
         let steady_since = now.checked_sub(config.limits.healthy_for * 5 / 4 + config.heartbeat_interval * 3)?;
@@ -663,7 +670,8 @@ fn new_machine(number: u64, settings: &Settings, run_log: &RunLog, draws: &Draws
     let offset = draws.with(|d| settings.clock.offset.draw(d, &format!("clock/n{number}/offset")));
     let drift = draws.with(|d| settings.clock.drift.draw(d, &format!("clock/n{number}/drift")));
     let clock = SimClock::new(offset.0);
-    let (audit, client_limits) = (Some(crate::observe::audit_log::config(number, run_log)), Some(Default::default()));
+    let audit = Some(crate::observe::audit_log::config(number, run_log));
+    let client_limits = Some(Default::default());
     let config = Config { audit, client_limits, ..base_config(number, settings) };
     let observer = MemberObserver::new(number, run_log.clone(), names.clone(), disk.clone(), &config);
     let node = create_node(&name(number), number as u8);

@@ -105,13 +105,15 @@ impl MemberObserver {
 
     /// Counts the fsyncs that have started on the member's disk since the last call.
     pub fn sample_syncs(&self) {
-        let (now, total) = (self.run_log.now(), self.disk.counters().syncs);
+        let now = self.run_log.now();
+        let total = self.disk.counters().syncs;
         self.change(|seen| seen.syncs.add(now, total - seen.syncs.total()));
     }
 
     /// Records that a process starts.
     pub(super) fn starting(&self) {
-        let (time, silent_faults) = (self.run_log.now(), self.disk.counters().silent_faults);
+        let time = self.run_log.now();
+        let silent_faults = self.disk.counters().silent_faults;
         *self.at_start.lock().expect("one thread") = AtStart { time, io_errors: self.disk.io_errors(), silent_faults };
     }
 
@@ -164,7 +166,8 @@ impl MemberObserver {
 
     /// Handles a running member's report of corrupt data.
     fn distrusted(&self, reason: &str) {
-        let (member, now) = (self.number.0, self.run_log.now());
+        let member = self.number.0;
+        let now = self.run_log.now();
         self.change(|seen| seen.detections += 1);
         self.condition(Condition::Corrupt, true);
         self.run_log.happened("corruption_detected", Some(member));
@@ -274,7 +277,8 @@ impl MemberObserver {
                 ("members", Value::Text(&text)),
             ],
         );
-        let (index, term) = (Index(entry.index.0), Term(entry.term.0));
+        let index = Index(entry.index.0);
+        let term = Term(entry.term.0);
         self.run_log.observe(Observation::Configured { index, term, configuration: named });
     }
 
@@ -286,7 +290,9 @@ impl MemberObserver {
         });
         let is_right = self.run_log.divergence().reached(self.run_log.now(), self.number.0, (index, state_hash), true);
         if 0 < index && is_right {
-            let (index, revision, hash) = (Index(index), Revision(revision), folded(state_hash));
+            let index = Index(index);
+            let revision = Revision(revision);
+            let hash = folded(state_hash);
             self.run_log.observe(Observation::StateFound { member: self.number, index, revision, hash });
         }
     }
@@ -325,7 +331,8 @@ pub(crate) fn is_out_of_space(reason: &str) -> bool {
 
 /// Returns the machine whose peer URL occurs in the payload of a configuration entry.
 fn addressed(data: &[u8]) -> Option<u64> {
-    let (before, after) = (super::members::PEER_URL.0.as_bytes(), super::members::PEER_URL.1.as_bytes());
+    let before = super::members::PEER_URL.0.as_bytes();
+    let after = super::members::PEER_URL.1.as_bytes();
     let start = data.windows(before.len()).position(|window| window == before)? + before.len();
     let digits = data[start..].iter().take_while(|byte| byte.is_ascii_digit()).count();
     let number = std::str::from_utf8(&data[start..start + digits]).ok()?;

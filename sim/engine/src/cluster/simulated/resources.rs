@@ -68,7 +68,9 @@ struct Findings {
 
 impl Findings {
     fn add(&mut self, resource: impl fmt::Display, value: impl fmt::Display, due: impl fmt::Display) {
-        let (resource, value, due) = (resource.to_string(), value.to_string(), due.to_string());
+        let resource = resource.to_string();
+        let value = value.to_string();
+        let due = due.to_string();
         self.found.push(Excess { member: self.member, resource, value, due });
     }
 
@@ -124,7 +126,8 @@ impl Probe {
         let mut process = self.0.lock().expect("one thread");
         let Some(inspector) = process.inspector.upgrade() else { return };
         let log = inspector.shared().values().log();
-        let ((active, taken), start) = (log.holds(), log.log_start(index, Term(0)).segment);
+        let (active, taken) = log.holds();
+        let start = log.log_start(index, Term(0)).segment;
         let was_free = u32::from(process.holds_taken == Some(taken));
         let unused =
             log.segments().into_iter().filter(|it| it.live_bytes == 0 && it.segment < start && it.last_index <= index);
@@ -208,7 +211,8 @@ pub fn excesses(machine: &Machine<SimHost>, clients: Clients, run_log: &RunLog) 
 
 /// Scrapes a member's metrics, and returns one that differs from the member's state. The clients must be gone.
 pub fn wrong_metric(machine: &Machine<SimHost>) -> Option<Excess> {
-    let (inspector, mut findings) = (inspector(machine)?, Findings { member: machine.number, found: Vec::new() });
+    let inspector = inspector(machine)?;
+    let mut findings = Findings { member: machine.number, found: Vec::new() };
     let tally = *machine.observer.resources.1.lock().expect("one thread");
     metrics::check(&mut findings, machine, &inspector, tally);
     findings.found.into_iter().next()
@@ -242,7 +246,8 @@ fn check_inventory(findings: &mut Findings, usage: &[Usage], machine: &Machine<S
 
 /// Counts a member's tasks by the file that spawned them. The runtime provides them only as formatted text.
 fn tasks(number: u64) -> BTreeMap<String, usize> {
-    let (all, heading) = (Handle::current().metrics().num_tasks_by_node_by_spawn(), format!("{:?}: {{", name(number)));
+    let all = Handle::current().metrics().num_tasks_by_node_by_spawn();
+    let heading = format!("{:?}: {{", name(number));
     let lines = all.lines().map(str::trim).skip_while(|line| *line != heading).skip(1).take_while(|line| *line != "},");
     let mut tasks = BTreeMap::new();
     for line in lines {

@@ -244,7 +244,8 @@ impl Link {
 
     /// Records that the last byte of a message was transmitted at `at`, and returns the message's arrival time.
     pub fn depart(&mut self, at: Duration, kind: MessageKind, bytes: usize, flight: Flight) -> Duration {
-        let (mut due, last_due) = (at + flight.latency, &mut self.last_due[lane(kind) as usize]);
+        let mut due = at + flight.latency;
+        let last_due = &mut self.last_due[lane(kind) as usize];
         if !flight.overtaken {
             due = due.max(*last_due);
             *last_due = due;

@@ -268,7 +268,8 @@ impl Router {
                 let there = self.link(other, id).travel(&draws);
                 let back = self.link(id, other).travel(&draws);
                 let life = self.stations[&other].life.expect("a connected member is running");
-                let (to, peer) = (self.member(other), self.member(id));
+                let to = self.member(other);
+                let peer = self.member(id);
                 self.schedule(now + back + there + back, life, Arrival::Reset { to, peer, wrongly: false });
             }
         }
@@ -374,7 +375,8 @@ impl Router {
 
     /// Draws the latency of `bytes` that a connection sends over a link. Returns `None` if the link drops them.
     pub fn travel(&mut self, from: NodeId, to: NodeId, bytes: usize) -> Option<Duration> {
-        let (draws, link) = (self.draws.clone(), self.link(from, to));
+        let draws = self.draws.clone();
+        let link = self.link(from, to);
         (!link.is_dead() && !link.drops_size(bytes)).then(|| link.travel(&draws))
     }
 
@@ -383,7 +385,8 @@ impl Router {
     /// The sender is notified ([`Arrival::Down`]) promptly if the receiver is not running, and after two seconds in
     /// which a cut has blocked every message.
     pub fn send(&mut self, now: Duration, from: NodeId, to: NodeId, kind: MessageKind, bytes: Bytes) -> Delivery {
-        let (id, len) = (self.next_message(), bytes.len());
+        let id = self.next_message();
+        let len = bytes.len();
         self.pass(now, (from, to), kind, len, Arrival::Message { id, from, to, kind, bytes })
     }
 
@@ -396,13 +399,15 @@ impl Router {
         answers: bool,
         bytes: Bytes,
     ) -> Delivery {
-        let (id, len) = (self.next_message(), bytes.len());
+        let id = self.next_message();
+        let len = bytes.len();
         self.pass(now, (from, to), MessageKind::Ask, len, Arrival::Question { id, from, to, ticket, answers, bytes })
     }
 
     /// Numbers a message that a connection will carry, and decides whether a fault drops it first.
     pub fn filter(&mut self, now: Duration, from: NodeId, to: NodeId, kind: MessageKind) -> (u64, Delivery) {
-        let (id, draws) = (self.next_message(), self.draws.clone());
+        let id = self.next_message();
+        let draws = self.draws.clone();
         let link = self.link(from, to);
         match link.pass(now, kind, 0, &draws) {
             Passage::Lost => (id, Delivery::Lost),
@@ -550,7 +555,8 @@ impl Router {
     }
 
     fn link(&mut self, from: NodeId, to: NodeId) -> &mut Link {
-        let (from, to) = (self.station(from), self.station(to));
+        let from = self.station(from);
+        let to = self.station(to);
         let Router { links, stations, draws, quality, .. } = self;
         let name = |id: NodeId| stations.get(&id).map_or_else(|| id.to_string(), |station| station.name.clone());
         links.entry((from, to)).or_insert_with(|| Link::new(&name(from), &name(to), quality.clone(), draws))

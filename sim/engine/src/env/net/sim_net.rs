@@ -380,7 +380,8 @@ impl Network for Socket {
     fn query(&self, url: String, bytes: Bytes) -> Pin<Box<dyn Future<Output = Result<Bytes, String>> + Send>> {
         let (reply, answer) = oneshot::channel();
         let me = *self.member.lock().expect("one thread");
-        let (id, life) = (self.id, self.life);
+        let id = self.id;
+        let life = self.life;
         let found = self.net.with(|state, _| {
             let to = state.board.at(&url).filter(|to| *to != id && state.board.lives(id, life))?;
             state.questions.retain(|_, open| !open.reply.is_closed());

@@ -77,7 +77,8 @@ impl Streams {
     /// Returns a connector for clients that reach the other machines over the links of `machine`. They keep running
     /// when that machine fails. They reach the machines of their `site` directly.
     pub fn connector_at(&self, machine: NodeId, site: &[NodeId], name: Option<&str>) -> Arc<dyn Connector> {
-        let (from, name) = (Origin::Beside(machine), name.map(Arc::from));
+        let from = Origin::Beside(machine);
+        let name = name.map(Arc::from);
         Arc::new(Dialler { streams: self.clone(), from, site: site.into(), name })
     }
 
@@ -122,7 +123,8 @@ struct Dialler {
 impl Dialler {
     async fn dial(self, url: String) -> io::Result<Box<dyn Duplex>> {
         let Dialler { streams, from, site, name } = self;
-        let (time, refused) = (&streams.0.time, io::ErrorKind::ConnectionRefused);
+        let time = &streams.0.time;
+        let refused = io::ErrorKind::ConnectionRefused;
         let member = streams.ports().get(&url).ok_or(refused)?.0;
         let from = if site.contains(&member) { Origin::Beside(member) } else { from };
         loop {

@@ -260,7 +260,8 @@ impl Connections {
 
     pub fn write(&mut self, id: u64, side: Side, waker: &Waker, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let wire = held(&mut self.wires, id, side)?;
-        let (machine, to) = (&self.machines[&wire.member], &mut wire.sockets[side.other() as usize]);
+        let machine = &self.machines[&wire.member];
+        let to = &mut wire.sockets[side.other() as usize];
         // The write succeeds even on a closed connection. The writer detects the closure when it reads.
         if to.gone == Some(End::Refused) || to.incoming.has_ended() || bytes.is_empty() {
             return Poll::Ready(Ok(bytes.len()));
@@ -299,7 +300,8 @@ impl Connections {
 
     /// Records that a write no longer waits for bandwidth.
     pub fn transmitted(&mut self, Segment { connection, is_request }: Segment) {
-        let (now, reader) = (self.time.now(), if is_request { Side::Member } else { Side::Client });
+        let now = self.time.now();
+        let reader = if is_request { Side::Member } else { Side::Client };
         if self.wires.contains_key(&connection) {
             self.change(connection, reader, |to| _ = to.incoming.transmitted(now));
         }
@@ -402,7 +404,8 @@ impl Connections {
     /// Silences a fraction of the connections that use a link, until [`Connections::end_hang`].
     pub fn hang(&mut self, rule: RuleId, (from, to): (NodeId, NodeId), fraction: f64) {
         let ids = BTreeSet::from_iter(self.writers_on(from, to).into_iter().map(|(id, _)| id));
-        let (now, label) = (self.time.now(), self.draws.label("net/hang"));
+        let now = self.time.now();
+        let label = self.draws.label("net/hang");
         for id in ids.into_iter().filter(|_| self.draws.chance(label, fraction)) {
             self.wires.get_mut(&id).expect("the ID was collected above").silence(now, Loss::OnLink(rule));
         }
@@ -443,7 +446,8 @@ impl Connections {
 
     /// Draws a new arrival time for the bytes of `side` that are in flight.
     fn reschedule(&mut self, id: u64, side: Side) {
-        let (now, wire) = (self.time.now(), &self.wires[&id]);
+        let now = self.time.now();
+        let wire = &self.wires[&id];
         let bytes = wire.sockets[side.other() as usize].incoming.largest_in_flight(now);
         let due = self.due_of(bytes, wire.origin, wire.member, side, now);
         self.change(id, side.other(), |to| to.incoming.put_off(now, due));
@@ -452,7 +456,8 @@ impl Connections {
     /// Discards the bytes in flight, and notifies both ends.
     fn reset(&mut self, id: u64) {
         let (now, Wire { origin, member, .. }) = (self.time.now(), &self.wires[&id]);
-        let (origin, member) = (*origin, *member);
+        let origin = *origin;
+        let member = *member;
         for side in Side::BOTH {
             let due = self.due(origin, member, side, now);
             self.change(id, side.other(), |to| {

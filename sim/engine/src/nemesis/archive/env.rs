@@ -62,7 +62,8 @@ impl Environment {
             return Ok(());
         }
         self.time.sleep(Duration::from_micros(self.below(LATENCY_MICROS_MAX))).await;
-        let (mut outage, now) = (self.outage_until.lock().expect("one thread"), self.time.now());
+        let mut outage = self.outage_until.lock().expect("one thread");
+        let now = self.time.now();
         if self.below(ODDS.1) == 1 {
             *outage = now + Duration::from_millis(self.below(OUTAGE_MILLIS_MAX));
         }

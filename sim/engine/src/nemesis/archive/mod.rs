@@ -61,7 +61,8 @@ struct Trial<'a> {
 
 impl Nemesis {
     pub(super) async fn archive(&self, step: &verb::Archive, id: &str) {
-        let (began, states) = (self.run_log.now(), self.run_log.lock().states.upgrade().unwrap_or_default());
+        let began = self.run_log.now();
+        let states = self.run_log.lock().states.upgrade().unwrap_or_default();
         self.run_log.lock().states = Arc::downgrade(&states);
         let mut env = Environment {
             draws: self.draws.clone(),
@@ -81,10 +82,11 @@ impl Nemesis {
             env.part_delay = Duration::from_millis(env.below(PART_DELAY_MILLIS_MAX));
         }
         let has_bad_disk = self.chance("unreadable objects", 0.3);
-        let (agents, env) = (1 + env.below(2) as u32, Arc::new(env));
+        let agents = 1 + env.below(2) as u32;
+        let env = Arc::new(env);
         let mutants = self.cluster.machine(1).config.mutants;
-        let (archive, retention) =
-            (Archive { storage: env.clone(), cipher: env.clone(), mutants }, step.retention.to_std());
+        let archive = Archive { storage: env.clone(), cipher: env.clone(), mutants };
+        let retention = step.retention.to_std();
         let reported = Mutex::default();
         let trial = Trial { nemesis: self, env, archive, retention, began, agents, has_bad_disk, states, reported };
         let agents = join_all((0..agents).map(|_| trial.run_agent())).await;
@@ -104,7 +106,8 @@ impl Nemesis {
 
 impl Trial<'_> {
     fn agent(&self) -> Agent {
-        let (cluster, env) = (&self.nemesis.cluster, &self.env);
+        let cluster = &self.nemesis.cluster;
+        let env = &self.env;
         let mut endpoints = Vec::from_iter((1..=cluster.machines().len() as u64).map(|it| cluster.client_url(it)));
         endpoints.rotate_left(env.below(cluster.machines().len() as u64) as usize);
         let drawn = settings::of_agent(&|_, limit| env.below(limit));
@@ -120,17 +123,20 @@ impl Trial<'_> {
 
     /// Runs an agent, and restarts it after each crash, until it has caught up after the faults.
     async fn run_agent(&self) -> Verdict {
-        let (env, nemesis) = (&self.env, self.nemesis);
+        let env = &self.env;
+        let nemesis = self.nemesis;
         loop {
             let agent = self.agent();
-            let (mut running, mut healthy_since) = (agent.run(), env.faults_until);
+            let mut running = agent.run();
+            let mut healthy_since = env.faults_until;
             while env.faults_until <= env.time.now() || env.below(CRASH_ODDS) != 1 {
                 tokio::select! {
                     biased;
                     ended = &mut running => return Err(format!("the agent has exited with {ended:?}").into()),
                     () = env.time.sleep(POLL_INTERVAL) => {}
                 }
-                let (status, now) = (agent.status(), env.time.now());
+                let status = agent.status();
+                let now = env.time.now();
                 // An agent that looks for losses reads a manifest, and only lists the other objects.
                 let unreadable = env.unreadable().as_deref().and_then(Object::parse);
                 let unreadable = unreadable.is_some_and(|it| it.kind == Kind::Manifest).then_some(Cause::DiskError);
@@ -193,7 +199,8 @@ impl Trial<'_> {
             return Err(problem.clone().into());
         }
         self.check_log(&timeline).await?;
-        let (one, other) = (self.restore_any(&timeline, true).await?, self.restore_any(&timeline, true).await?);
+        let one = self.restore_any(&timeline, true).await?;
+        let other = self.restore_any(&timeline, true).await?;
         self.corrupt_one(&timeline).await?;
         let (one, other) = one.zip(other).expect("an intact timeline restores");
         self.undo(id, &one, &other).await
@@ -224,7 +231,8 @@ impl Trial<'_> {
 
     /// Returns the missing and corrupt objects.
     async fn verify(&self, timeline: &Timeline) -> Verdict<Vec<String>> {
-        let (mut reader, mut wrong) = (self.reader(timeline), Vec::new());
+        let mut reader = self.reader(timeline);
+        let mut wrong = Vec::new();
         reader
             .verify(usize::MAX, &mut |it| {
                 wrong.extend(it.recorded.filter(|hash| *hash != it.restored).map(|_| it.point))
@@ -240,7 +248,9 @@ impl Trial<'_> {
 
     /// The log of a period must have every change that the whole log shows in that period.
     async fn check_log(&self, timeline: &Timeline) -> Verdict {
-        let (mut reader, mut all, mut some) = (self.reader(timeline), BTreeSet::new(), BTreeSet::new());
+        let mut reader = self.reader(timeline);
+        let mut all = BTreeSet::new();
+        let mut some = BTreeSet::new();
         reader.log((0, u64::MAX), &mut |point, _, _| all.insert(point)).await?;
         let until = self.env.pick(&Vec::from_iter(timeline.all(Kind::Changes))).map_or(0, |it| it.end.time);
         reader.log((0, until), &mut |point, _, _| some.insert(point)).await?;
@@ -279,7 +289,8 @@ impl Trial<'_> {
             Err(Error::NotRestorable) => return Ok(None),
             restored => restored?,
         };
-        let (states, contents) = (self.states.lock().expect("one thread"), Contents::of_state(&restored.state));
+        let states = self.states.lock().expect("one thread");
+        let contents = Contents::of_state(&restored.state);
         let at = |index| Vec::from_iter(states.range((index, 0)..(index + 1, 0)).map(|state| state.1));
         let all_at =
             |index, is: &dyn Fn(&(Contents, Duration)) -> bool| !at(index).is_empty() && at(index).into_iter().all(is);
@@ -320,7 +331,8 @@ impl Trial<'_> {
         let [name, other] = [(); 2].map(|()| self.env.pick(&names).unwrap_or_default());
         let foreign = self.env.objects()[&other].to_vec();
         let original = self.env.objects().remove(&name).unwrap_or_default();
-        let (mut altered, place) = (original.to_vec(), self.env.below(original.len() as u64) as usize);
+        let mut altered = original.to_vec();
+        let place = self.env.below(original.len() as u64) as usize;
         altered[place] ^= 1;
         let is_unreadable = self.env.below(3) == 1;
         *self.env.unreadable() = is_unreadable.then(|| name.clone());

@@ -56,11 +56,14 @@ impl Trial<'_> {
     }
 
     async fn start(&self, side: &SideCluster<'_>, live: &RolledForward) -> Verdict<Member> {
-        let (mut snapshot, mut file, run_log) = (live.snapshot_file().await?, Vec::new(), &self.nemesis.run_log);
+        let mut snapshot = live.snapshot_file().await?;
+        let mut file = Vec::new();
+        let run_log = &self.nemesis.run_log;
         while let Some(bytes) = snapshot.next_bytes().await? {
             file.extend_from_slice(&bytes);
         }
-        let (mut config, disk) = (side.config(MACHINES[0]), SimDisk::new("undo", &self.env.draws, QUICK_DISK));
+        let mut config = side.config(MACHINES[0]);
+        let disk = SimDisk::new("undo", &self.env.draws, QUICK_DISK);
         config.initial_cluster.truncate(1);
         let made = restore(&config, &disk.mount(), &Bytes::from(file), Options::default()).await?;
         let observer = Arc::new(Comparison { source: Contents::of_state(&live.state), run_log: run_log.clone() });
@@ -102,12 +105,15 @@ impl Trial<'_> {
         live: &Store,
         earlier: &RolledForward,
     ) -> Verdict {
-        let (env, then, mut expected) = (&*self.env, keys(&earlier.state.store), keys(live));
+        let env = &*self.env;
+        let then = keys(&earlier.state.store);
+        let mut expected = keys(live);
         let key = env.pick(&Vec::from_iter(then.keys().chain(expected.keys()))).cloned().unwrap_or(vec![b'k']);
         let prefix = &key[..=env.below(key.len() as u64) as usize];
         let [channel, second] =
             &[(); 2].map(|()| Channel::pinned(&client_url(MACHINES[0]), side.client_options(Some(ROOT))));
-        let (client, mutants) = (Client::from(second.clone()), member.config.mutants);
+        let client = Client::from(second.clone());
+        let mutants = member.config.mutants;
         let undo = Undo { channel, earlier, host: env, only_deleted: false, detaches: env.below(2) == 1, mutants };
         if undo.lineage().await? == Lineage::Unrelated {
             return Err("a cluster that was restored from a timeline counts as unrelated to it".into());
@@ -115,7 +121,8 @@ impl Trial<'_> {
         expected.retain(|key, _| !key.starts_with(prefix));
         expected.extend(then.into_iter().filter(|(key, _)| key.starts_with(prefix)));
 
-        let (steps, mut left) = (undo.plan(prefix).await?.0, Vec::new());
+        let steps = undo.plan(prefix).await?.0;
+        let mut left = Vec::new();
         let first_attempt = async {
             // Its result is unknown after a fault, and the second attempt must succeed in any case.
             let _ = undo.apply(&steps[..env.below(steps.len() as u64 + 1) as usize], &mut left).await;

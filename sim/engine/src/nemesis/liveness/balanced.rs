@@ -45,7 +45,8 @@ impl BalancedClient {
         urls.rotate_left(first);
         let seed = nemesis.draws.draw(nemesis.draws.label("liveness/library"));
         let channel = Channel::balanced(&urls, nemesis.workload.processes.library().with_seed(seed));
-        let (key, (sender, delivered)) = (format!("liveness/{number}"), watch::channel(0));
+        let key = format!("liveness/{number}");
+        let (sender, delivered) = watch::channel(0);
         let connection = nemesis.connections[0].through(channel.clone(), false);
         let watcher = nemesis.cluster.spawn(keep_watching(nemesis.clone(), channel, key.clone(), sender));
         BalancedClient { connection, key, delivered, watcher }

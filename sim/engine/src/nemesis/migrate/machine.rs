@@ -135,7 +135,8 @@ impl<'a> Machine<'a> {
 
     /// Returns the files that a member with these flags works with.
     pub fn files(&self, flags: &Flags) -> Images {
-        let (member, mut files) = (flags.member(), Images::new());
+        let member = flags.member();
+        let mut files = Images::new();
         let dirs = self.fs().names(&member).into_iter().map(|name| name + "/");
         for dir in dirs.chain([String::new()]) {
             let mut names = self.fs().names(&member.join(&dir));

@@ -67,7 +67,8 @@ impl Machine<'_> {
     /// Runs `util prepare-import` once or twice, without repeating it after a crash. Its files may then decay.
     pub async fn prepare(&self, backup: &Bytes) -> Outcome {
         for _ in 0..=u32::from(self.one_in(4, "prepare-twice")) {
-            let (layout, is_full) = (self.layout(), self.one_in(8, "prepare-without-space"));
+            let layout = self.layout();
+            let is_full = self.one_in(8, "prepare-without-space");
             let backup = (Database::read(Arc::new(backup.clone()))?, backup.len() as u64);
             self.tree.set_free_bytes(if is_full { backup.1 } else { u64::MAX });
             self.may_crash(0, 150);
@@ -122,7 +123,8 @@ impl Machine<'_> {
         require(kept.is_ok_and(|kept| kept == database), || {
             "etcd's files are not in member.etcd after the import".into()
         })?;
-        let (files, disk) = (self.files(&self.flags), self.tree.open_unsynced(&self.flags.member())?);
+        let files = self.files(&self.flags);
+        let disk = self.tree.open_unsynced(&self.flags.member())?;
         let directory = Directory::read(disk).await?;
         if was_prepared {
             let report = directory.check(|_| {}).await?;

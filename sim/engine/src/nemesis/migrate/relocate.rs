@@ -72,7 +72,8 @@ impl Machine<'_> {
             self.flags = self.flags_at(&to);
         }
         if self.one_in(2, "move-wal") {
-            let (from, to) = (self.flags.wal(), self.new_path()?);
+            let from = self.flags.wal();
+            let to = self.new_path()?;
             if self.one_in(2, "move-visible-files") {
                 self.tree.create_dir_all(&to)?;
                 for name in self.fs().names(&from).iter().filter(|name| !name.starts_with('.')) {
@@ -99,12 +100,14 @@ impl Machine<'_> {
     async fn start_copy(&self) -> Outcome {
         let (mut copy, follow) = (self.flags_at(&self.new_path()?), self.one_in(4, "copy-follows-links"));
         self.copy(self.flags.data_dir(), copy.data_dir(), follow)?;
-        let (is_forced, has_other_urls) = (self.one_in(2, "copy-is-forced"), self.one_in(2, "copy-has-other-urls"));
+        let is_forced = self.one_in(2, "copy-is-forced");
+        let has_other_urls = self.one_in(2, "copy-has-other-urls");
         copy.config.force_new_cluster = is_forced;
         if has_other_urls {
             copy.config.initial_advertise_peer_urls = vec!["http://127.0.0.1:2380".into()];
         }
-        let (wal, mistake) = (self.flags.wal(), "on a copy with the WAL of the original");
+        let wal = self.flags.wal();
+        let mistake = "on a copy with the WAL of the original";
         if follow && copy.wal_dir.is_some() {
             self.is_refused(&copy, mistake, "omit --wal-dir").await?;
             copy.wal_dir = None;
@@ -128,7 +131,8 @@ impl Machine<'_> {
     async fn start_stranger(&self) -> Outcome {
         let flags = Flags { import_etcd_data: false, ..self.flags.at(&self.new_path()?, Some(self.flags.wal())) };
         self.is_refused(&flags, "with an existing WAL and an empty data directory", "is not empty").await?;
-        let (member, identity) = (flags.member(), Identity { cluster_id: 1, member_id: 1 });
+        let member = flags.member();
+        let identity = Identity { cluster_id: 1, member_id: 1 };
         let options = Options { segment_bytes: 1 << 16, ..Options::new(identity) };
         Wal::create(self.tree.open_unsynced(&member)?, options).await?;
         self.fs().remove_all(&member.join(WAL_DIR))?;
@@ -138,14 +142,16 @@ impl Machine<'_> {
 
     /// Names a copy of the WAL whose segments have only their headers so far.
     async fn start_with_incomplete_wal(&self) -> Outcome {
-        let (wal, copy) = (self.flags.wal(), self.new_path()?);
+        let wal = self.flags.wal();
+        let copy = self.new_path()?;
         self.copy(&wal, &copy, false)?;
         for path in self.fs().names(&copy).iter().filter(|name| name.ends_with(".seg")).map(|name| copy.join(name)) {
             let mut image = self.tree.image(&path)?;
             image.set_len(super::SECTOR as u64);
             self.tree.put(&path, image)?;
         }
-        let (flags, mistake) = (self.flags.at(self.flags.data_dir(), Some(copy)), "with an incomplete copy of its WAL");
+        let flags = self.flags.at(self.flags.data_dir(), Some(copy));
+        let mistake = "with an incomplete copy of its WAL";
         self.is_refused(&flags, mistake, "this member's WAL is in").await?;
         self.is_refused_without(&wal, &flags, mistake, "newest writes").await
     }

@@ -33,8 +33,11 @@ fn headers(block: &[u8]) -> Vec<Vec<u8>> {
 }
 
 fn connection_errors() -> Vec<Case> {
-    let (protocol, size, compression) = (GoAway(PROTOCOL_ERROR), GoAway(FRAME_SIZE_ERROR), GoAway(COMPRESSION_ERROR));
-    let (flow, calm) = (GoAway(FLOW_CONTROL_ERROR), GoAway(ENHANCE_YOUR_CALM));
+    let protocol = GoAway(PROTOCOL_ERROR);
+    let size = GoAway(FRAME_SIZE_ERROR);
+    let compression = GoAway(COMPRESSION_ERROR);
+    let flow = GoAway(FLOW_CONTROL_ERROR);
+    let calm = GoAway(ENHANCE_YOUR_CALM);
     let unfinished = frame(HEADERS, 0, STREAM, &block(HEALTH, &[]));
     // This field is added to the dynamic table, where a single byte refers to it.
     let large_field = [&[0x40], &literal("a", &"b".repeat(4_000))[1..]].concat();
@@ -76,7 +79,8 @@ fn connection_errors() -> Vec<Case> {
 }
 
 fn stream_errors() -> Vec<Case> {
-    let (protocol, health) = (Reset(PROTOCOL_ERROR), grpc_message(0, &[]));
+    let protocol = Reset(PROTOCOL_ERROR);
+    let health = grpc_message(0, &[]);
     let with = |field| vec![request(STREAM, HEALTH, &[field])];
     let on_itself = [&[0, 0, 0, 3, 1], &block(HEALTH, &[])[..]].concat();
     let watch = request(STREAM, "/etcdserverpb.Watch/Watch", &[]);
@@ -102,7 +106,8 @@ fn stream_errors() -> Vec<Case> {
 }
 
 fn rejected_calls() -> Vec<Case> {
-    let (health, gzip) = (grpc_message(0, &[]), [("grpc-encoding", "gzip")]);
+    let health = grpc_message(0, &[]);
+    let gzip = [("grpc-encoding", "gzip")];
     vec![
         ("the method GET", call(HEALTH, &[(":method", "GET")], &health), Status(INTERNAL)),
         ("a malformed timeout", call(HEALTH, &[("grpc-timeout", "soon")], &health), Status(INTERNAL)),

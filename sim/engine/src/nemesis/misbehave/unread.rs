@@ -78,7 +78,8 @@ impl Kind {
     /// Checks a call that has ended with this status after these bytes.
     fn check(self, status: &str, mut body: &[u8], may_abort: bool) -> Result<(), &'static str> {
         // These count the bytes of a backup, and otherwise keys.
-        let (mut received, mut announced) = (0, None);
+        let mut received = 0;
+        let mut announced = None;
         while !body.is_empty() {
             let split =
                 body.split_at_checked(5).and_then(|(head, rest)| rest.split_at_checked(number(&head[1..]) as usize));
@@ -135,7 +136,8 @@ impl SlowReader {
         peer.send([window_update(0, OPEN_WINDOW)]).await?;
         let mut calls = BTreeMap::new();
         for call in 0..=below(CALLS_MAX) as u32 {
-            let (stream, kind) = (2 * call + 1, Kind::draw(below));
+            let stream = 2 * call + 1;
+            let kind = Kind::draw(below);
             peer.send(kind.frames(stream)).await?;
             calls.insert(stream, (kind, Vec::new()));
         }

@@ -81,10 +81,11 @@ fn padded(kind: u8, flags: u8, stream: u32, payload: &[u8], below: Below<'_>) ->
 fn header_frames(stream: u32, block: &[u8], below: Below<'_>) -> Vec<Vec<u8>> {
     let mut ends: Vec<usize> = (0..below(3)).map(|_| below(block.len() as u64) as usize).chain([block.len()]).collect();
     ends.sort_unstable();
-    let (last, mut start) = (ends.len() - 1, 0);
+    let last = ends.len() - 1;
+    let mut start = 0;
     let piece = |(place, end): (usize, usize)| {
-        let (piece, flags) =
-            (&block[std::mem::replace(&mut start, end)..end], if place == last { END_HEADERS } else { 0 });
+        let piece = &block[std::mem::replace(&mut start, end)..end];
+        let flags = if place == last { END_HEADERS } else { 0 };
         match place {
             0 if below(3) == 0 => {
                 padded(HEADERS, flags | HAS_PRIORITY, stream, &[&[0, 0, 0, 0, 7], piece].concat(), below)
@@ -126,7 +127,8 @@ pub(super) async fn talk(mut peer: Peer, below: Below<'_>) -> Option<String> {
         fields.extend((below(2) == 0).then(|| literal("content-length", "5")));
         fields.push(literal("grpc-timeout", ["1H", "9M", "99S", "99999m", "99999999u"][below(5) as usize]));
         let mut frames = header_frames(stream, &fields.concat(), below);
-        let (message, split) = (grpc_message(0, &[]), below(5) as usize);
+        let message = grpc_message(0, &[]);
+        let split = below(5) as usize;
         frames.extend([padded(DATA, 0, stream, &message[..split], below), noise(stream, below)]);
         frames.push(padded(DATA, END_STREAM, stream, &message[split..], below));
         peer.send(frames).await?;
@@ -138,7 +140,8 @@ pub(super) async fn talk(mut peer: Peer, below: Below<'_>) -> Option<String> {
             }
         };
         if !is_right {
-            let (body, trailers) = (&peer.body, peer.trailers.escape_ascii());
+            let body = &peer.body;
+            let trailers = peer.trailers.escape_ascii();
             return Some(format!("responds to a valid call of {path} with {reaction:?}, {body:?} and \"{trailers}\""));
         }
     }

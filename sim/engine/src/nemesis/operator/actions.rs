@@ -32,7 +32,8 @@ const SLOW_SYNC: std::ops::Range<Duration> = Duration::from_millis(5)..Duration:
 impl Site<'_> {
     pub async fn perform(&self, step: &Operate) {
         use OperatorAction::*;
-        let (all, size) = (self.machines(), self.spare() as u64);
+        let all = self.machines();
+        let size = self.spare() as u64;
         let first = step.machine.saturating_sub(1) % size;
         let chosen =
             Vec::from_iter((first..first + step.count.clamp(1, size)).map(|machine| (machine % size) as usize));
@@ -50,8 +51,8 @@ impl Site<'_> {
         let backups = self.state().backups.clone();
         let has_other_token = self.below("token", 3) == 0;
         for &machine in &chosen {
-            let (force_new_cluster, flags) =
-                (matches!(step.action, Force | ForceUnchecked), self.config(machine, &all));
+            let force_new_cluster = matches!(step.action, Force | ForceUnchecked);
+            let flags = self.config(machine, &all);
             if !matches!(step.action, Stop | Reboot) {
                 self.with(machine, |it| it.config.force_new_cluster = force_new_cluster);
                 self.with(machine, |it| it.config.force_new_cluster_unchecked = step.action == ForceUnchecked);
@@ -131,7 +132,9 @@ impl Site<'_> {
 
     async fn back_up(&self, machine: usize) -> Option<()> {
         self.with(machine, |it| it.ready_since())?;
-        let (client, mut file, mut revision) = (self.client(machine), Vec::new(), 0);
+        let client = self.client(machine);
+        let mut file = Vec::new();
+        let mut revision = 0;
         let mut chunks = client.snapshot().await.ok()?;
         while let Some(chunk) = chunks.message().await.ok()? {
             file.extend_from_slice(chunk.blob());
@@ -163,19 +166,22 @@ impl Site<'_> {
         // etcdutl derives the IDs from the flags alone. It writes entries of term 1, and then a snapshot of them.
         let mut export = Export::of(&Offline::read(disk.mount()).await?, 1).await?;
         export.ids = initial_members(config).map_err(|error| error.to_string())?.0;
-        let (mut files, mut wal) = (files_of(&export).await?, Encoder::new(export.ids));
+        let mut files = files_of(&export).await?;
+        let mut wal = Encoder::new(export.ids);
         wal.push(Record::ENTRY, &Entry { kind: Entry::NORMAL, term: 1, index: 1, data: Bytes::new() });
         wal.push(Record::STATE, &export.hard_state);
         wal.push(Record::SNAPSHOT, &SnapshotRecord { index: 1, term: 1, conf_state: None });
         files.insert(format!("{WAL_DIR}/{FIRST_FILE}"), wal.finish());
-        let (source, disk) = (EtcdDirectory::read(config, &files, u64::MAX)?, self.empty_disk());
+        let source = EtcdDirectory::read(config, &files, u64::MAX)?;
+        let disk = self.empty_disk();
         assert!(source.is_restored, "the directory looks like one that etcdutl has made");
         import(config, &source, &disk.mount(), false).await.map_err(|error| error.to_string())?;
         Ok(disk)
     }
 
     async fn rehearse(&self, source: usize, with_etcdutl: bool) {
-        let (spare, backup) = (self.spare(), self.state().backups.last().cloned());
+        let spare = self.spare();
+        let backup = self.state().backups.last().cloned();
         self.kill(spare);
         if backup.is_some() && self.below("rehearsal", 2) == 0 {
             self.restore(spare, backup.as_ref(), &[spare], with_etcdutl).await;
@@ -264,14 +270,15 @@ impl Site<'_> {
 
     /// Rolls all members of a cluster back except one, which then has the only copy of some writes.
     async fn roll_back(&self, survivor: usize) {
-        let (all, history) = (self.machines(), self.lineage(survivor).history);
+        let all = self.machines();
+        let history = self.lineage(survivor).history;
         let is_member =
             |it: &super::site::Machine| it.directory.lineage.history == history && it.listed(true).len() == all.len();
         if self.find(|it| is_member(it) && it.healthy_since.is_some()) != all || !self.all_write(&all).await {
             return;
         }
-        let (others, is_cold) =
-            (Vec::from_iter(all.iter().copied().filter(|it| *it != survivor)), self.below("cold", 2) == 0);
+        let others = Vec::from_iter(all.iter().copied().filter(|it| *it != survivor));
+        let is_cold = self.below("cold", 2) == 0;
         let copies = Vec::from_iter(others.iter().map(|machine| self.copy(*machine)));
         all.iter().for_each(|machine| self.with(*machine, |it| it.config.force_new_cluster = false));
         // After a restart of all members, both histories continue with the same term at the same index.

@@ -46,7 +46,8 @@ impl Site<'_> {
     }
 
     fn sending(&self, machine: usize) -> Option<Sent> {
-        let (ready_since, history) = (self.with(machine, |it| it.ready_since())?, self.lineage(machine).history);
+        let ready_since = self.with(machine, |it| it.ready_since())?;
+        let history = self.lineage(machine).history;
         Some(Sent { at: self.now(), ready_since, history, revision: self.state().histories.0[history].revision })
     }
 

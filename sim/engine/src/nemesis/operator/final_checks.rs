@@ -50,7 +50,8 @@ impl Site<'_> {
     }
 
     async fn check_directory(&self, machine: usize) -> Option<Stored> {
-        let (directory, applied) = (Directory::read(self.disk(machine).mount()).await, self.lineage(machine).revision);
+        let directory = Directory::read(self.disk(machine).mount()).await;
+        let applied = self.lineage(machine).revision;
         let revision = match &directory {
             Ok(directory) => directory.replay().await.map_or(0, |state| state.store.revision().0),
             // A member that has never stored an entry may have emptied its directory.

@@ -44,7 +44,8 @@ impl ByUrl {
 
 impl Network for ByUrl {
     fn start(&self, _: NodeId, cluster: u64, inbox: Sender<Inbound>) {
-        let ((sender, mut arrivals), peers) = (queue(INBOX), self.peers.clone());
+        let (sender, mut arrivals) = queue(INBOX);
+        let peers = self.peers.clone();
         self.inner.start(station(self.machine), cluster, sender);
         tokio::spawn(async move {
             while let Some(arrival) = arrivals.recv().await {

@@ -56,7 +56,8 @@ impl ProcessObserver {
             }
             Event::Placed { hard_state, entries, snapshot, .. } => {
                 lineage.has_stored |= !entries.is_empty() || snapshot.is_some();
-                let (own, vote) = (*lineage, hard_state.and_then(|state| Some((state.vote?, state.term))));
+                let own = *lineage;
+                let vote = hard_state.and_then(|state| Some((state.vote?, state.term)));
                 let mut candidates = machines.iter().filter(|it| vote.is_some() && it.candidacy() == vote);
                 let is_related = |other: Lineage| {
                     histories.may_join(own, other.history)

@@ -166,8 +166,10 @@ impl<'a> Site<'a> {
         for machine in 0..=size {
             site.net.add(station(machine), &name(machine));
             site.net.listens(station(machine), &peer_url(machine));
-            let (directory, config) = (site.empty_directory(), site.config(machine, &site.machines()));
-            let (earlier, healthy_since) = (Vec::new(), Some(Duration::ZERO));
+            let directory = site.empty_directory();
+            let config = site.config(machine, &site.machines());
+            let earlier = Vec::new();
+            let healthy_since = Some(Duration::ZERO);
             site.state().machines.push(Machine {
                 directory,
                 earlier,
@@ -278,7 +280,8 @@ impl<'a> Site<'a> {
         let Some(process) = self.with(machine, |it| it.process.take()) else { return };
         self.disk(machine).crash(how);
         self.net.unplug(station(machine), if matches!(how, Crash::Kill) { End::Refused } else { End::Silent });
-        let (runtime, id) = (Handle::current(), self.node(machine).id());
+        let runtime = Handle::current();
+        let id = self.node(machine).id();
         runtime.kill(id);
         runtime.restart(id);
         drop(process);
@@ -310,7 +313,8 @@ impl<'a> Site<'a> {
     }
 
     fn may_exit(&self, machine: usize, reason: &str) -> bool {
-        let (own, state) = (self.lineage(machine).history, self.state());
+        let own = self.lineage(machine).history;
+        let state = self.state();
         let (histories, Machine { was_added, was_replaced, .. }) = (&state.histories, &state.machines[machine]);
         match reason {
             REMOVED => *was_replaced,
@@ -347,7 +351,8 @@ impl<'a> Site<'a> {
     }
 
     pub async fn serve(&self, machine: usize) -> Result<(), ServeError> {
-        let (draws, run_log) = (&self.nemesis.draws, self.nemesis.run_log.clone());
+        let draws = &self.nemesis.draws;
+        let run_log = self.nemesis.run_log.clone();
         let is_contacted = !self.find(|it| it.listed(false).contains(&machine)).is_empty();
         let env = Env {
             disk: self.disk(machine).mount(),
@@ -362,7 +367,8 @@ impl<'a> Site<'a> {
             self.state().histories.run_together(one, other);
         }
         self.with(machine, |it| it.process = Some(Process::default()));
-        let (config, state) = (self.with(machine, |it| it.config.clone()), self.state.clone());
+        let config = self.with(machine, |it| it.config.clone());
+        let state = self.state.clone();
         let started = self.node(machine).spawn(async move {
             let server = evenkeel::serve(config, env).await?;
             let mut state = state.lock().expect("one thread");
@@ -395,9 +401,11 @@ impl<'a> Site<'a> {
 
     /// Crashes a member while it starts. If a forced recovery has taken effect by then, the operator may remove the flag.
     async fn interrupt_start(&self, machine: usize) {
-        let (disk, history) = (self.disk(machine), self.lineage(machine).history);
+        let disk = self.disk(machine);
+        let history = self.lineage(machine).history;
         let last = async || Offline::read(disk.mount()).await.ok()?.last().await.ok();
-        let (before, syncs) = (last().await, disk.counters().syncs + self.below("syncs", SYNCS_MAX));
+        let before = last().await;
+        let syncs = disk.counters().syncs + self.below("syncs", SYNCS_MAX);
         let has_synced = async {
             while disk.counters().syncs <= syncs {
                 self.sleep(QUICK_DISK.sync.end * 2).await;
@@ -419,7 +427,8 @@ impl<'a> Site<'a> {
     fn restored_peers(&self, machine: usize) -> Vec<usize> {
         let mut peers = self.find(|peer| peer.healthy_since.is_some() && peer.listed(false).contains(&machine));
         peers.retain(|peer| {
-            let (history, state) = (self.lineage(*peer).history, self.state());
+            let history = self.lineage(*peer).history;
+            let state = self.state();
             matches!(state.histories.0[history].origin, Origin::Restored(_)) && !state.histories.has_recovery(history)
         });
         peers
@@ -427,9 +436,11 @@ impl<'a> Site<'a> {
 
     /// A member of the cluster that the machine was restored from, if the restored member has to wait for that cluster.
     async fn working_source(&self, machine: usize, directory: &Offline, peers: &[usize]) -> Option<usize> {
-        let (own, served) = (self.lineage(machine).history, directory.incarnation.source_peer_urls());
+        let own = self.lineage(machine).history;
+        let served = directory.incarnation.source_peer_urls();
         let is_source = |peer: &&usize| {
-            let (theirs, state) = (self.lineage(**peer).history, self.state());
+            let theirs = self.lineage(**peer).history;
+            let state = self.state();
             served.contains(&peer_url(**peer)) && state.histories.is_source(own, theirs)
         };
         let peer = *peers.iter().find(is_source).filter(|_| served.contains(&peer_url(machine)))?;

@@ -66,7 +66,8 @@ impl Nemesis {
             return;
         }
         self.hits(label, !members.is_empty());
-        let (selector, members) = (selector.to_string(), members.iter().map(|n| format!("n{n}")).collect::<Vec<_>>());
+        let selector = selector.to_string();
+        let members = members.iter().map(|n| format!("n{n}")).collect::<Vec<_>>();
         let fields = [
             ("step", Value::Text(label)),
             ("selector", Value::Text(&selector)),

@@ -61,10 +61,11 @@ pub(super) struct Control {
 impl Control {
     /// Starts to accept commands.
     pub fn open(run: &Run, programs: &Arc<Programs>) -> Arc<Control> {
-        let (nemesis, programs, (steps, is_stopped)) =
-            (Arc::clone(&run.nemesis), Arc::clone(programs), Default::default());
-        let (control, path) =
-            (Arc::new(Control { nemesis, programs, steps, is_stopped }), run.cluster.control_socket());
+        let nemesis = Arc::clone(&run.nemesis);
+        let programs = Arc::clone(programs);
+        let (steps, is_stopped) = Default::default();
+        let control = Arc::new(Control { nemesis, programs, steps, is_stopped });
+        let path = run.cluster.control_socket();
         match UnixListener::bind(&path) {
             Ok(listener) => drop(tokio::spawn(Arc::clone(&control).accept(listener))),
             Err(error) => control
@@ -141,7 +142,8 @@ impl Control {
         if !waits && step.action.instance().is_some() {
             self.programs.require(&step.id, format!("{{ {} }}", Vec::from_iter(toml.lines()).join(", ")));
         }
-        let (id, began) = (step.id.clone(), self.nemesis.run_log.now());
+        let id = step.id.clone();
+        let began = self.nemesis.run_log.now();
         let task = tokio::spawn(Arc::clone(&self.nemesis).play(step));
         let find = |name: &str| {
             self.nemesis.run_log.lock().happenings.named(name).find(|event| event.step.as_ref() == Some(&id)).cloned()
@@ -181,8 +183,10 @@ impl Control {
     fn status(&self) -> Value {
         let cluster = &self.nemesis.cluster;
         let member = |number: u64| {
-            let (machine, name) = (cluster.machine(number), format!("n{number}"));
-            let (endpoint, revision) = (cluster.advertised_url(number), machine.observer.with(|seen| seen.revision));
+            let machine = cluster.machine(number);
+            let name = format!("n{number}");
+            let endpoint = cluster.advertised_url(number);
+            let revision = machine.observer.with(|seen| seen.revision);
             json!({"name": name, "endpoint": endpoint, "running": machine.is_up(), "revision": revision})
         };
         json!({"leader": cluster.leader().map(|it| format!("n{it}")), "members": Vec::from_iter(cluster.numbers().map(member))})

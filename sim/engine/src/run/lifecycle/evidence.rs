@@ -164,7 +164,8 @@ impl Search<'_> {
     }
 
     fn read_probe(&mut self, call: &ProbeCall, window: Window, condition: &Condition<'_>) {
-        let (now, first) = (self.probes.now(), self.found.len());
+        let now = self.probes.now();
+        let first = self.found.len();
         let is_over_time = call.client().is_some() || find_probe(call.name).is_some_and(|doc| doc.windowed);
         let to = if is_over_time { window.to.min(now) } else { now };
         let from = if is_over_time { window.from.min(to) } else { now };

@@ -137,7 +137,8 @@ impl Run {
     async fn last_reads(&self) -> Result<(Vec<FinalRead>, Vec<HashKv>), String> {
         for _ in 0..LAST_ROUNDS {
             let seen = || self.run_log.lock().oracles.newest_seen().0;
-            let (mut reads, seen_before) = (Vec::new(), seen());
+            let mut reads = Vec::new();
+            let seen_before = seen();
             for number in self.cluster.names().voters() {
                 reads.push(self.last_read(number).await?);
             }
@@ -177,7 +178,8 @@ impl Run {
         let member = MemberId(number);
         let outcome = self.last_answer(number, move |connection, _| async move {
             let answer = connection.hash_kv(LAST_READ_TIMEOUT).await?;
-            let (revision, compacted) = (Revision(answer.hash_revision), Revision(answer.compact_revision));
+            let revision = Revision(answer.hash_revision);
+            let compacted = Revision(answer.compact_revision);
             Ok(HashKv { member, revision, compacted, hash: answer.hash })
         });
         outcome.await

@@ -123,7 +123,8 @@ impl Run {
             script = self.start_steps();
         }
         programs.steps_begin(self.nemesis.origin(), !self.resolved.steps.is_empty());
-        let (began, mut script_done_at) = (self.run_log.now(), None);
+        let began = self.run_log.now();
+        let mut script_done_at = None;
         loop {
             let now = self.run_log.now() - self.nemesis.origin();
             if script.iter().all(JoinHandle::is_finished) {
@@ -161,7 +162,8 @@ impl Run {
         programs: &Programs,
         mut healthy_since: Duration,
     ) -> Result<Option<Duration>, RunFailure> {
-        let (began, spec) = (self.run_log.now(), programs.spec());
+        let began = self.run_log.now();
+        let spec = programs.spec();
         let mut next_check = began;
         while !programs.is_over() {
             let now = self.run_log.now();

@@ -114,7 +114,8 @@ impl Audit {
         if self.run_log.divergence().has_diverged(number) && self.run_log.divergence().is_unrepaired() {
             return Ok(Some(Cause::Divergence));
         }
-        let (machine, instant) = (self.cluster.machine(number), Duration::ZERO..Duration::ZERO);
+        let machine = self.cluster.machine(number);
+        let instant = Duration::ZERO..Duration::ZERO;
         let copy =
             machine.disk.fork("audit", Latencies { sync: instant.clone(), read: instant.clone(), name: instant });
         let wrong =
@@ -123,7 +124,8 @@ impl Audit {
     }
 
     async fn await_release(&self, clients: Clients, event: &str) -> Result<(), RunFailure> {
-        let (began, mut pause) = (self.run_log.now(), PAUSES.0);
+        let began = self.run_log.now();
+        let mut pause = PAUSES.0;
         let excesses = |number| resources::excesses(self.cluster.machine(number), clients, &self.run_log);
         self.run_log.time().sleep(pause).await;
         let mut pending: Vec<(u64, Vec<Excess>)> =

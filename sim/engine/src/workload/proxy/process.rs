@@ -82,7 +82,8 @@ impl Sidecar {
         let mut command = Command::new(&self.binary);
         command.args(["grpc-proxy", "start", "--endpoints", &endpoints, "--listen-addr", &format!("127.0.0.1:{port}")]);
         // A failure of the proxy says nothing about the store.
-        let (run_log, name) = (self.run_log.clone(), self.binary.display().to_string());
+        let run_log = self.run_log.clone();
+        let name = self.binary.display().to_string();
         let fail = move |why: String| run_log.report(INCONCLUSIVE, format!("`{name} grpc-proxy` failed: {why}"));
         let spawned = Process::spawn(command, &self.logs.join(format!("proxy-{port}.log")));
         let process = Arc::new(spawned.inspect_err(|error| fail(error.to_string()))?);

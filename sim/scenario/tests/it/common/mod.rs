@@ -36,7 +36,8 @@ impl Run {
     }
 
     pub fn lasting(&mut self, name: &str, at: &str, until: &str) -> &mut Run {
-        let (at, until) = (time(at), Some(time(until)));
+        let at = time(at);
+        let until = Some(time(until));
         self.events.push(Event {
             name: name.to_owned(),
             at,

@@ -169,7 +169,8 @@ struct Bench<'a> {
 impl Bench<'_> {
     fn speed(&mut self, seeds: u64) -> Result<(), Error> {
         let loaded = self.passing(self.attempts(LOADED, seeds, None)?);
-        let (simulated, cpu) = (simulated(&loaded), cpu(&loaded));
+        let simulated = simulated(&loaded);
+        let cpu = cpu(&loaded);
         let how = format!("{seeds} seeds: three members, 50 operations/s, all oracles");
         self.figures.push(Figure {
             name: "loaded",
@@ -209,7 +210,8 @@ impl Bench<'_> {
     /// Measures how much more memory a long run uses than a short one.
     fn memory(&mut self, name: &'static str, grows: &Growth, long: u64) -> Result<(), Error> {
         let short = long / grows.times;
-        let (before, after) = (self.peak(grows.scenario, short)?, self.peak(grows.scenario, long)?);
+        let before = self.peak(grows.scenario, short)?;
+        let after = self.peak(grows.scenario, long)?;
         self.figures.push(Figure {
             name,
             measured: after,

@@ -79,7 +79,8 @@ fn play(args: &ExportArgs, path: &Path, world: &World) -> Result<(), Error> {
     (selection.seed, selection.mutants, selection.set) = (args.seed, args.mutants.clone(), args.set.clone());
     let plan = selection.plan(&args.cell.clone().unwrap_or_default(), world)?;
     plan.warn();
-    let (file, jobs) = (&plan.files[0], plan.jobs());
+    let file = &plan.files[0];
+    let jobs = plan.jobs();
     // A repro file has one seed. For a scenario, the default is its first seed.
     let jobs: Vec<_> = jobs.into_iter().filter(|job| args.seed.is_some() || job.seed == file.seeds.start).collect();
     let [job] = jobs[..] else {

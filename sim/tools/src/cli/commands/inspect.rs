@@ -165,7 +165,8 @@ fn unfinished(message: &str) -> Error {
 fn repeat(args: &InspectArgs, attempt: &Attempt, mut moment: Moment, world: &World) -> Result<Inspection, Error> {
     let log_level = args.log.clone().unwrap_or_else(|| "info".to_owned());
     let request = Request { at: moment.at, log_level, reads_files: args.export.is_some(), result: Default::default() };
-    let (scenario, trace) = (checked(&attempt.text, &attempt.file, world)?, tempfile::NamedTempFile::new()?);
+    let scenario = checked(&attempt.text, &attempt.file, world)?;
+    let trace = tempfile::NamedTempFile::new()?;
     let extras = Extras { trace: Some(trace.path().to_owned()), window: None };
     panics::install_hook();
     let report = run_decided(&scenario, &scenario.cells()[0], attempt.decisions.clone(), &extras, |mut input| {

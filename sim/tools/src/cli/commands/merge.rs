@@ -160,8 +160,11 @@ impl Twice {
 /// working directory. Returns the parts in the file: one, unless several files were concatenated.
 pub fn read(path: &Path, mut each: impl FnMut(Line, u64)) -> Result<Vec<Part>, Error> {
     let mut file = open(path)?;
-    let (mut parts, mut runs) = (Vec::new(), 0);
-    let (mut bytes, mut at, mut number) = (Vec::new(), 0, 0_u64);
+    let mut parts = Vec::new();
+    let mut runs = 0;
+    let mut bytes = Vec::new();
+    let mut at = 0;
+    let mut number = 0_u64;
     loop {
         bytes.clear();
         let length = file.read_until(b'\n', &mut bytes)?;
@@ -203,7 +206,8 @@ fn write(
     let mut out = BufWriter::new(temp_file_in(folder).map_err(failed)?);
     let mut open: Vec<(BufReader<File>, u64)> =
         files.iter().map(|path| Ok((self::open(path)?, 0))).collect::<Result<_, Error>>()?;
-    let (mut text, mut runs) = (String::new(), 0);
+    let mut text = String::new();
+    let mut runs = 0;
     for (place, at) in lines {
         let (file, next) = &mut open[place];
         if *next != at {

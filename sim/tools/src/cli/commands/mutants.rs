@@ -140,7 +140,8 @@ pub fn mutants(args: &MutantsArgs, world: &World, out: &mut dyn Write) -> Result
             let first = score.first().filter(|_| is_shrunk)?;
             shrunk((info, judged), first, time, effort.parallel, source, world)
         };
-        let (shrunk, shrunk_black) = (small(&white, CheckerMode::White), small(&black, CheckerMode::Black));
+        let shrunk = small(&white, CheckerMode::White);
+        let shrunk_black = small(&black, CheckerMode::Black);
         let row = Row { info, white, black, shrunk, shrunk_black };
         match args.format {
             Format::Json => {
@@ -199,7 +200,8 @@ impl Row {
             Some(Shrunk { from, to, took }) => format!(", shrunk from {from} events to {to} in {}", duration(*took)),
             None => String::new(),
         };
-        let (small, small_black) = (shrunk(shrunk_white), shrunk(shrunk_black));
+        let small = shrunk(shrunk_white);
+        let small_black = shrunk(shrunk_black);
         format!("{}: {reached}; {}{small}; black box {}{small_black}", info.name, told(white), told(black))
     }
 
@@ -312,7 +314,8 @@ fn render(rows: &[Row]) -> String {
     let mut text = table.render();
     let known: Vec<&Row> = rows.iter().filter(|row| matches!(row.info.origin, Origin::Known { .. })).collect();
     let found = |score: fn(&Row) -> &Score| known.iter().filter(|row| score(row).median().is_some()).count();
-    let (white, black) = (found(|row| &row.white), found(|row| &row.black));
+    let white = found(|row| &row.white);
+    let black = found(|row| &row.black);
     let all = known.len();
     text.push_str(&format!(
         "{white} of {all} known bugs found in at least half of the trials, {black} in black-box mode\n"

@@ -118,7 +118,8 @@ struct Search<'a> {
 
 impl Search<'_> {
     fn all(&mut self) -> Result<(), Error> {
-        let (request, window) = (self.request, Window { start_ms: START_MS, ..Window::default() });
+        let request = self.request;
+        let window = Window { start_ms: START_MS, ..Window::default() };
         if let Some(file) = &request.replay {
             let (text, decisions) = plan::read(file)?;
             return self
@@ -146,12 +147,14 @@ impl Search<'_> {
 
     /// Executes attempts until one fails. Returns the summary of the last one.
     fn run(&mut self, attempts: impl IntoIterator<Item = Attempt>) -> Result<Option<ProgramSummary>, Error> {
-        let (mut attempts, mut last) = (attempts.into_iter().peekable(), None);
+        let mut attempts = attempts.into_iter().peekable();
+        let mut last = None;
         while self.outcome.failure.is_none() && attempts.peek().is_some() {
             let batch: Vec<Attempt> = attempts.by_ref().take(BATCH).collect();
             let repeated = self.request.repeated.saturating_sub(self.outcome.runs as usize);
             let jobs = (0..batch.len()).flat_map(|index| std::iter::repeat_n(index, 1 + usize::from(index < repeated)));
-            let (has_failed, mut reports) = (Cell::new(false), BTreeMap::<usize, Vec<RunReport>>::new());
+            let has_failed = Cell::new(false);
+            let mut reports = BTreeMap::<usize, Vec<RunReport>>::new();
             let jobs = jobs.take_while(|_| !has_failed.get()).map(|index| (index, batch[index].clone()));
             run_attempts(jobs, default_parallel(), WALL_LIMIT, &Extras::default(), self.world, |index, report| {
                 has_failed.set(has_failed.get() || !report.verdict.passed() || self.obstacle(&report).is_some());
@@ -207,7 +210,8 @@ impl Search<'_> {
             run: name(attempt),
             ..Failure::default()
         };
-        let (report, is_repeatable) = (&reports[0], reports.iter().all(|it| it.chain == reports[0].chain));
+        let report = &reports[0];
+        let is_repeatable = reports.iter().all(|it| it.chain == reports[0].chain);
         if let Some(why) = self.obstacle(report) {
             return Ok(Some(failure("incomplete", why)));
         } else if is_repeatable && report.verdict.passed() {
@@ -231,11 +235,13 @@ impl Search<'_> {
 
     /// Shrinks a failing attempt, and writes its repro file, its report page and the program's output.
     fn investigate(&self, attempt: &Attempt) -> Result<Failure, Error> {
-        let (request, world) = (self.request, self.world);
+        let request = self.request;
+        let world = self.world;
         let [repro, page, output] =
             ["repro.toml", "html", "log"].map(|it| PathBuf::from(format!("{}.{it}", request.files.display())));
         let scenario = checked(&attempt.text, &attempt.file, world)?;
-        let (mut attempt, mut saved) = (attempt.clone(), request.replay.clone().map(PathBuf::from));
+        let mut attempt = attempt.clone();
+        let mut saved = request.replay.clone().map(PathBuf::from);
         request.files.parent().map(std::fs::create_dir_all).transpose().map_err(|error| unwritable(&repro, &error))?;
         let limits = Limits {
             parallel: default_parallel(),
@@ -258,7 +264,8 @@ impl Search<'_> {
         let report = attempt.run(&Extras { trace: Some(trace.path().to_owned()), window: None }, world);
         let command =
             saved.as_ref().map(|it| format!("EVENKEEL_REPLAY={} cargo test", it.display())).unwrap_or_default();
-        let (decisions, traced) = (attempt.decisions.clone(), trace.path());
+        let decisions = attempt.decisions.clone();
+        let traced = trace.path();
         write_page(
             &Shown {
                 scenario: &scenario,
@@ -279,7 +286,9 @@ impl Search<'_> {
             Verdict::Pass => ("nondeterminism".to_owned(), "The failure did not occur again.".to_owned()),
         };
         sentences.pop_if(|last| *last == message);
-        let (steps, page, output) = (resolved.steps.len(), Some(page), Some(output));
+        let steps = resolved.steps.len();
+        let page = Some(page);
+        let output = Some(output);
         Ok(Failure { check, message, run: String::new(), timeline: sentences, steps, repro: saved, page, output })
     }
 }

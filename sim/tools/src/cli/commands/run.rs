@@ -234,7 +234,8 @@ fn execute(
         .iter()
         .map(|file| FileResult { measured: vec![Measurements::default(); file.chosen.len()], ..FileResult::default() })
         .collect();
-    let (mut progress, mut failures) = (Progress::new("simulating", 0), text::Failures::default());
+    let mut progress = Progress::new("simulating", 0);
+    let mut failures = text::Failures::default();
     let extras = Extras { trace, window: None };
     while samplings.iter().any(|sampling| 0 < sampling.runs()) {
         samplings.iter().for_each(|sampling| progress.expect(sampling.runs()));

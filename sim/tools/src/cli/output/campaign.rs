@@ -51,7 +51,8 @@ pub fn wanted(world: &World) -> Vec<String> {
 /// Prints the tables of a campaign. `wall` is its wall-clock time, if it ran in this process.
 pub fn tell(summary: &Summary, world: &World, wall: Option<Duration>, out: &mut dyn Write) -> io::Result<()> {
     let sums = summary.sums();
-    let (simulated, cpu) = (Duration::from_nanos(sums.simulated_ns), Duration::from_nanos(sums.cpu_ns));
+    let simulated = Duration::from_nanos(sums.simulated_ns);
+    let cpu = Duration::from_nanos(sums.cpu_ns);
     let per_hour = 3600.0 * sums.runs as f64 / cpu.as_secs_f64().max(1e-9);
     let mut table = Table::new(&[
         ">seeds",

@@ -26,14 +26,16 @@ pub fn of(plan: &Plan, results: &[FileResult], world: &World) -> Result<Option<C
         note(format_args!("the report shows only the first {CELLS_MAX} cells; select others with --cell"));
     }
     let mut progress = Progress::new("drawing the charts", file.chosen.len().min(CELLS_MAX) as u64);
-    let (trace, mut cards) = (tempfile::NamedTempFile::new()?, Vec::new());
+    let trace = tempfile::NamedTempFile::new()?;
+    let mut cards = Vec::new();
     let groups = Vec::from_iter(file.scenario.clients.iter().map(|group| group.id.clone()));
     for (cell, measured) in file.chosen.iter().copied().zip(&result.measured).take(CELLS_MAX) {
         let mut seeds = Vec::from([Statistic::Median, Statistic::Worst].map(|it| (it, measured.seed_of(it))));
         seeds.dedup_by_key(|(_, seed)| *seed);
         let mut runs = Vec::new();
         for (statistic, seed) in seeds.into_iter().filter_map(|(statistic, seed)| Some((statistic, seed?))) {
-            let (extras, mut command) = (Extras { trace: Some(trace.path().into()), window: None }, String::new());
+            let extras = Extras { trace: Some(trace.path().into()), window: None };
+            let mut command = String::new();
             let job = Job { file: 0, cell, seed };
             run_jobs(&plan.files, [job], 1, &extras, world, |_, report| {
                 command = replay_command(&report, &plan.changes)
@@ -41,8 +43,10 @@ pub fn of(plan: &Plan, results: &[FileResult], world: &World) -> Result<Option<C
             let chart = Chart::of(&trace_reader::read(trace.path())?, groups.clone());
             runs.push(Run { title: format!("The {} run: seed {seed}", statistic.name()), command, chart });
         }
-        let (title, refusal) = (file.cells[cell].to_string(), file.server_refusal(cell));
-        let (seeds, failed) = (measured.runs(), measured.failed());
+        let title = file.cells[cell].to_string();
+        let refusal = file.server_refusal(cell);
+        let seeds = measured.runs();
+        let failed = measured.failed();
         cards.push(Card { title, refusal, seeds, failed, figures: measured.summary(&groups), runs });
         progress.step(false);
     }

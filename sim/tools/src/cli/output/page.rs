@@ -105,12 +105,14 @@ fn page(shown: &Shown<'_>, world: &World) -> Result<String, Error> {
     let Shown { scenario, cell, report, traced, .. } = *shown;
     let lines = trace_reader::read(traced)?;
     let resolved = generate::resolve(scenario, cell, &mut shown.decisions.clone());
-    let (mut nearest_pass, mut curve) = (Value::Null, Value::Null);
+    let mut nearest_pass = Value::Null;
+    let mut curve = Value::Null;
     if let (Some(signature), Some(at)) = (Signature::of(&report.verdict), failed_at(&report.verdict)) {
         let decisions = shown.decisions.clone();
         let failing = FailingRun { scenario, cell, decisions, signature, at, world, jobs: default_parallel() };
         let drawn = draws::drawn(&lines);
-        let (begun, timeout) = (Instant::now(), Duration::from_secs(shown.seconds));
+        let begun = Instant::now();
+        let timeout = Duration::from_secs(shown.seconds);
         nearest_pass = find_nearest_pass(&failing, &resolved, &lines, &drawn, begun + timeout)?;
         // The curve also gets any time that the search for a passing run did not use.
         curve = likelihood(&failing, &drawn, begun + 2 * timeout);

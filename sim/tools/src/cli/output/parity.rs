@@ -126,7 +126,8 @@ impl Row {
     /// Builds the row of a pair of runs.
     pub fn of(pair: &Pair) -> Row {
         let report = &pair.real.report;
-        let (mut steps, mut others) = (Vec::new(), Vec::new());
+        let mut steps = Vec::new();
+        let mut others = Vec::new();
         for skipped in &pair.real.skipped {
             match &skipped.part {
                 Part::Step(id) => steps.push(id.clone()),
@@ -169,7 +170,8 @@ pub fn table(rows: &[Row], out: &mut dyn Write) -> io::Result<()> {
     let width = |side: usize, figure: usize| sides.iter().map(|row| row[side][figure].len()).max().unwrap_or(0);
     for (row, cells) in rows.iter().zip(&sides) {
         let pair = |figure: usize| {
-            let (left, right) = (width(0, figure), width(1, figure));
+            let left = width(0, figure);
+            let right = width(1, figure);
             format!("{:>left$} | {:>right$}", cells[0][figure], cells[1][figure])
         };
         let cells = (0..FIGURES.len()).map(pair);

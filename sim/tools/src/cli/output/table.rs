@@ -64,7 +64,8 @@ pub fn duration(duration: Duration) -> String {
 
 /// A measured time with about three digits: `0.4 ms`, `238 ms`, `1.95 s`, `125 s`.
 pub fn short_time(time: Duration) -> String {
-    let (seconds, millis) = (time.as_secs_f64(), time.as_secs_f64() * 1e3);
+    let seconds = time.as_secs_f64();
+    let millis = time.as_secs_f64() * 1e3;
     match time.as_micros() {
         ..9_950 => format!("{millis:.1} ms"),
         9_950..999_500 => format!("{millis:.0} ms"),

@@ -38,7 +38,8 @@ pub(super) fn cluster_is_idle(run: &mut Run, _: &mut Choices) {
     run.draft.clients[0].set("mix", table! { get = 1 });
     run.draft.clients[0].set("serializable", 1);
     run.draft.clients[0].set("rate", 5);
-    let (mut peers, mut settled) = (peers(run), 0.0);
+    let mut peers = peers(run);
+    let mut settled = 0.0;
     if run.variant(&[false, true]) {
         (peers, settled) = (peers + 1, 4.0);
         run.draft.set_limit("healthy_for", 1);

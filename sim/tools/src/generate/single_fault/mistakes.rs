@@ -18,7 +18,8 @@ fn operator_makes_mistakes(run: &mut Run, choices: &mut Choices) {
     run.draft.cluster.set("nodes", 1);
     run.draft.clients[0].set("rate", 1);
     run.draft.clients[0].set("count", 1);
-    let (size, etcdutl) = (choices.pick("mistakes/size", &[3, 3, 3, 5]), choices.chance("mistakes/etcdutl", 0.6));
+    let size = choices.pick("mistakes/size", &[3, 3, 3, 5]);
+    let etcdutl = choices.chance("mistakes/etcdutl", 0.6);
     // Most mistakes go unnoticed only while some members are down.
     let mut actions = vec![("stop", 2.0), ("start", 1.0)];
     let enabled = OperatorAction::ALL.iter().filter(|_| choices.chance("mistakes/enabled", ENABLED));

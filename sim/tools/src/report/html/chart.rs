@@ -60,7 +60,8 @@ impl Scale {
     }
 
     fn y(&self, latency_ns: u64) -> f64 {
-        let (low, high) = (f64::from(self.decades.0), f64::from(self.decades.1));
+        let low = f64::from(self.decades.0);
+        let high = f64::from(self.decades.1);
         between(LATENCY, (((latency_ns as f64).log10() - low) / (high - low)).max(0.0))
     }
 
@@ -108,7 +109,10 @@ impl Chart {
     pub fn of(trace: &[Line], groups: Vec<String>) -> Chart {
         let trace = &trace[..trace.iter().position(|line| line.kind() == "violation").unwrap_or(trace.len())];
         let end = trace.iter().find(|line| line.kind() == LOAD_ENDS).or(trace.last());
-        let (mut open, mut calls, mut elections, mut started) = (BTreeMap::new(), Vec::new(), Vec::new(), None);
+        let mut open = BTreeMap::new();
+        let mut calls = Vec::new();
+        let mut elections = Vec::new();
+        let mut started = None;
         for line in trace {
             match line.kind() {
                 "call" if line.number("client") != 0 => _ = open.insert(line.number("op"), line),
@@ -152,7 +156,8 @@ impl Chart {
         }
         let points = longest.iter().map(|(interval, latency)| {
             let continues = interval.checked_sub(1).is_some_and(|before| longest.contains_key(&before));
-            let (x, y) = (between(TIME, (*interval as f64 + 0.5) / INTERVALS as f64), scale.y(*latency));
+            let x = between(TIME, (*interval as f64 + 0.5) / INTERVALS as f64);
+            let y = scale.y(*latency);
             format!("{}{x:.1} {y:.1}h0", if continues { 'L' } else { 'M' })
         });
         format!(r#"<path class="latency" stroke="{}" d="{}"/>"#, color(group), points.collect::<String>())

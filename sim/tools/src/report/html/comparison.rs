@@ -53,7 +53,8 @@ impl Card {
             let caption = format!("<details><summary>{title}</summary><code>{}</code></details>", escaped(command));
             format!("<figure>{caption}{}</figure>", chart.svg(scale))
         };
-        let (seeds, runs) = (self.seeds, self.runs.iter().map(run).collect::<String>());
+        let seeds = self.seeds;
+        let runs = self.runs.iter().map(run).collect::<String>();
         let table = format!("<table><tr><th>seeds: {seeds}<th>median<th>worst{rows}</table>");
         format!("<article class=panel><h3>{title}</h3>{table}{runs}{warnings}</article>\n")
     }
@@ -63,7 +64,8 @@ impl Comparison {
     /// Returns a section for the page of one of the runs.
     pub fn section(&self) -> String {
         let charts = Vec::from_iter(self.cards.iter().flat_map(|card| &card.runs).map(|run| &run.chart));
-        let (scale, groups) = (Scale::of(&charts), charts.first().map_or(&[][..], |chart| chart.groups()));
+        let scale = Scale::of(&charts);
+        let groups = charts.first().map_or(&[][..], |chart| chart.groups());
         let key = |color: &str, text: &str| format!(r#"<span><i style="background: {color}"></i>{text}</span>"#);
         let latencies = groups.iter().enumerate().map(|(index, id)| key(&color(index), &format!("latency of {id}")));
         let others = [("var(--red)", "failed calls"), ("var(--fault-wash)", "fault"), ("var(--ink)", "election")];
@@ -78,7 +80,9 @@ impl Comparison {
 
     /// Returns a page of its own.
     pub fn page(&self) -> String {
-        let (name, about, section) = (escaped(&self.name), escaped(&self.about), self.section());
+        let name = escaped(&self.name);
+        let about = escaped(&self.about);
+        let section = self.section();
         format!(
             "<!doctype html>\n<html lang=en><meta charset=utf-8><meta name=viewport content=\"width=device-width, initial-scale=1\">\n\
              <title>{name}</title><style>\n{STYLE}</style>\n<header id=verdict><h1>{name}</h1><p>{about}</p></header>\n{section}\n"

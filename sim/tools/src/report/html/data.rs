@@ -105,7 +105,9 @@ fn rows(model: &Model, from: usize, to: usize) -> Value {
         if !inside(&it.sent) && arrivals.is_empty() {
             return None;
         }
-        let (say, fate, text) = (pool.place(&it.say), pool.place(&it.fate), pool.place(&it.text));
+        let say = pool.place(&it.say);
+        let fate = pool.place(&it.fate);
+        let text = pool.place(&it.text);
         let (a, b) = it.link;
         Some(json!([line(&it.sent), at(&it.sent), a, b, say, fate, it.term, text, arrivals, it.ops]))
     };

@@ -34,7 +34,8 @@ pub fn table(gallery: &[Value]) -> Value {
 fn row(mutant: &Value) -> Vec<String> {
     let text = |value: &Value| value.as_str().filter(|text| !text.is_empty()).unwrap_or("–").to_owned();
     let holds = if mutant["holds"] == true { "yes" } else { "NO" };
-    let (white, black) = (&mutant["white_box"], &mutant["black_box"]);
+    let white = &mutant["white_box"];
+    let black = &mutant["black_box"];
     let share = |part: &Value| match (part.as_f64(), white["runs"].as_f64()) {
         (Some(part), Some(runs)) if 0.0 < runs => percent(part / runs),
         _ => "–".to_owned(),

@@ -231,7 +231,8 @@ fn suspects<'a>(faults: &'a [Fault], steps: &'a [Step<'a>], focus: &Focus, membe
         let place = step.filter(|step| step.line.at_ns == fault.from).map_or(fault.line, |step| step.place);
         // A step such as copying a disk is over at once, although the trace marks the disk until all faults end.
         let is_instant = fault.what == "disk" && fault.text.is_empty();
-        let (from_ns, until_ns) = (fault.from, if is_instant { fault.from } else { fault.until });
+        let from_ns = fault.from;
+        let until_ns = if is_instant { fault.from } else { fault.until };
         suspects.push(Suspect { place, from_ns, until_ns, step, fault: Some(fault), is_direct });
     }
     let with_fault: BTreeSet<usize> = suspects.iter().filter_map(|it| Some(it.step?.place)).collect();
@@ -239,7 +240,9 @@ fn suspects<'a>(faults: &'a [Fault], steps: &'a [Step<'a>], focus: &Focus, membe
         let names = |group: &String| step.line.text("arguments").contains(&format!("\"{group}\""));
         let is_direct = step.members.is_empty() || step.members.iter().any(concerns) || focus.groups.iter().any(names);
         if !HARMLESS.contains(&step.line.text("verb")) {
-            let (place, from_ns, until_ns) = (step.place, step.line.at_ns, step.until_ns);
+            let place = step.place;
+            let from_ns = step.line.at_ns;
+            let until_ns = step.until_ns;
             suspects.push(Suspect { place, from_ns, until_ns, step: Some(step), fault: None, is_direct });
         }
     }

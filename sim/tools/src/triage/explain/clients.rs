@@ -102,7 +102,8 @@ pub(super) fn alarm_since(trace: &[Line], at_ns: u64) -> Option<u64> {
 
 /// Describes the experience of `group` that led to `reading`. `end_ns` is the time at which the workload stopped.
 pub(super) fn experience(trace: &[Line], setup: &Setup, group: &str, reading: &Reading, end_ns: u64) -> Experience {
-    let (from, to) = (reading.from_ns, reading.to_ns.min(end_ns).max(reading.from_ns));
+    let from = reading.from_ns;
+    let to = reading.to_ns.min(end_ns).max(reading.from_ns);
     if reading.name == "watch_stall"
         && let Some(stall) = watch_stall(trace, setup, group, reading, to)
     {
@@ -222,7 +223,8 @@ fn longest_gap(operations: &[Operation<'_>], from: u64, to: u64) -> (u64, u64) {
 
 /// Describes the successful operation whose latency is the percentile that was read.
 fn latency(operations: &[Operation<'_>], group: &str, reading: &Reading, to: u64) -> Option<Experience> {
-    let (nanos, took) = ((reading.amount? * 1e9) as u64, |it: &Operation<'_>| it.end_ns() - it.call.at_ns);
+    let nanos = (reading.amount? * 1e9) as u64;
+    let took = |it: &Operation<'_>| it.end_ns() - it.call.at_ns;
     let successes = operations.iter().filter(|it| it.is_ok() && it.end_ns() <= to);
     let slow = successes.clone().min_by_key(|it| took(it).abs_diff(nanos))?;
     let members = members_of([slow].into_iter());
@@ -261,7 +263,8 @@ fn watch_stall(trace: &[Line], setup: &Setup, group: &str, reading: &Reading, to
     // When each revision was first applied. An event is not due before that.
     let mut applied_at = BTreeMap::new();
     for line in trace.iter().filter(|line| line.at_ns <= to) {
-        let (watch, resumes) = (line.number("watch"), line.number("resumes"));
+        let watch = line.number("watch");
+        let resumes = line.number("resumes");
         match line.kind() {
             "watch" if own.contains(&watch) || open.contains_key(&resumes) => {
                 let since = open.remove(&resumes).map_or(line.at_ns, |(_, since)| since);

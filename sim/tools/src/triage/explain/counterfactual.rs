@@ -56,7 +56,8 @@ pub fn tested_setup(
         let Some(step) = named.map(|place| &trace[place]).find(|it| !confirmed.contains(&it.text("step"))) else {
             return setup;
         };
-        let (id, verb) = (step.text("step"), step.text("verb"));
+        let id = step.text("step");
+        let verb = step.text("verb");
         let is_needed = is_needless.get(verb) != Some(&true)
             && is_cured_by(&|it| disarm(it, id))
             && !*is_needless.entry(verb).or_insert_with(|| tries_seeds && fails_without(verb));
@@ -73,7 +74,8 @@ pub fn tested_setup(
 
 /// Executes runs with a change. The change follows the validation, which would reject references to a removed step.
 fn repeat(attempts: impl IntoIterator<Item = Attempt>, change: &dyn Fn(&mut Resolved), world: &World) -> Vec<Verdict> {
-    let (attempts, mut verdicts) = (attempts.into_iter().map(|attempt| ((), attempt)), Vec::new());
+    let attempts = attempts.into_iter().map(|attempt| ((), attempt));
+    let mut verdicts = Vec::new();
     let change = |input: &mut RunInput| change(&mut input.resolved);
     let done = |(), report: RunReport| verdicts.push(report.verdict);
     run_changed(attempts, &change, default_parallel(), WALL_LIMIT, &Extras::default(), world, done);

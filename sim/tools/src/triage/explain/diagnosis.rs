@@ -73,7 +73,8 @@ pub(super) fn of_checker(trace: &[Line], setup: &Setup, named: &BTreeSet<String>
 
 /// Returns the focus of a failed expectation, and the sentences that describe its client groups and members.
 pub(super) fn of_expectation(trace: &[Line], setup: &Setup, evidence: &Evidence, end_ns: u64) -> (Focus, Vec<String>) {
-    let (mut focus, mut sentences) = (Focus::default(), Vec::new());
+    let mut focus = Focus::default();
+    let mut sentences = Vec::new();
     let mut moment = None;
     for reading in evidence.blamed() {
         let Some(group) = &reading.group else { continue };

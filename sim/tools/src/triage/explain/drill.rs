@@ -20,9 +20,12 @@ pub(super) fn explain(trace: &[Line], setup: &Setup, at_ns: u64, message: &str) 
     // The next drill begins at the moment at which one fails.
     let before = &trace[..trace.iter().position(|line| line.kind() == "violation").unwrap_or(trace.len())];
     let begins = |line: &Line| line.kind() == DRILL_ACTION && line.text("text") == DRILL_BEGINS;
-    let (mut actions, mut warnings, mut lines) = (0, Vec::new(), Vec::new());
+    let mut actions = 0;
+    let mut warnings = Vec::new();
+    let mut lines = Vec::new();
     for line in before.iter().rev().take_while(|line| !begins(line)) {
-        let (machine, text) = (line.text("machine"), line.text("text"));
+        let machine = line.text("machine");
+        let text = line.text("text");
         if line.kind() == DRILL_ACTION && actions < ACTIONS_MAX {
             actions += 1;
             lines.push(format!("At {} {text}.", seconds(line.at_ns)));

@@ -110,7 +110,8 @@ impl Evidence {
 
 impl Reading {
     fn in_words(&self) -> String {
-        let (text, on) = (&self.text, self.node.map_or_else(String::new, |node| format!(" on n{node}")));
+        let text = &self.text;
+        let on = self.node.map_or_else(String::new, |node| format!(" on n{node}"));
         match &self.occurrences {
             None if self.node.is_none_or(|node| text.contains(&format!("(n{node}"))) => {
                 format!("`{text}` is {}", self.value)

@@ -35,7 +35,9 @@ impl Leadership {
     }
 
     fn note(&mut self, event: &Line) {
-        let (node, term, at_ns) = (event.number("node"), event.number("term"), event.at_ns);
+        let node = event.number("node");
+        let term = event.number("term");
+        let at_ns = event.at_ns;
         let ends = match event.kind() {
             "standing" if event.text("role") == "leader" => {
                 let led = self.now.entry(node).or_insert(Led { node, term, at_ns });

@@ -149,7 +149,8 @@ impl<'a> Members<'a> {
             *latest = since.max(*latest);
         }
         let clause = |((condition, term), (numbers, since)): (&(Condition, u64), &(BTreeSet<u64>, u64))| {
-            let (who, since) = (member_list(numbers), seconds(*since));
+            let who = member_list(numbers);
+            let since = seconds(*since);
             let (is, has, s) = if numbers.len() == 1 { ("is", "has", "s") } else { ("are", "have", "") };
             match condition {
                 Condition::NotStarted => format!("{who} {has} not been started"),
@@ -173,8 +174,10 @@ impl<'a> Members<'a> {
         let is_response = |line: &&Line| line.kind() == "send" && line.text("say").ends_with("vote answer");
         let mut seen = BTreeSet::new();
         for line in self.trace.iter().rev().filter(is_response) {
-            let (from, to) = (line.number("from"), line.number("to"));
-            let (voter, candidate) = (self.get(from), self.get(to));
+            let from = line.number("from");
+            let to = line.number("to");
+            let voter = self.get(from);
+            let candidate = self.get(to);
             let (condition, since) = candidate.condition();
             let is_current = seen.insert((from, to)) && condition == Condition::Leaderless && since <= line.at_ns;
             if !(is_current && subjects.contains(&to) && line.text("text") == "no") {
@@ -200,7 +203,8 @@ impl<'a> Members<'a> {
     /// Returns a clause about the latest Raft snapshot for a member, if the member is still behind that snapshot.
     fn pending_snapshot(&self, number: u64) -> Option<String> {
         let begun = self.trace.iter().rfind(|line| line.kind() == "snapshot_begun" && line.number("to") == number)?;
-        let (from, at) = (begun.number("node"), seconds(begun.at_ns));
+        let from = begun.number("node");
+        let at = seconds(begun.at_ns);
         (self.get(number).applied < begun.number("index"))
             .then(|| format!(", and it has not installed the Raft snapshot that n{from} began to send at {at}"))
     }
@@ -212,11 +216,13 @@ impl<'a> Members<'a> {
         else {
             return BTreeMap::new();
         };
-        let (ahead, newest) = (self.get(reference), committed(self));
+        let ahead = self.get(reference);
+        let newest = committed(self);
         let differences = |due: u64| -> BTreeMap<u64, String> {
             let difference = |number: &u64| {
                 let member = self.get(*number);
-                let (applied, since) = (member.applied, seconds(member.applied_ns));
+                let applied = member.applied;
+                let since = seconds(member.applied_ns);
                 let hashes = [&member.state_hash, &ahead.state_hash];
                 let text = if applied < due.min(newest) {
                     let snapshot = self.pending_snapshot(*number).unwrap_or_default();

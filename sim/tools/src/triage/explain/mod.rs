@@ -147,7 +147,8 @@ pub fn explain(trace: &[Line], report: &RunReport, setup: &Setup) -> Explanation
     let load_end_ns = evidence.load_end_ns.or(failed_ns.is_none().then_some(at_ns)).filter(|end| *end <= at_ns);
     let steps = steps::executed(trace, setup, load_end_ns, at_ns);
 
-    let (is_stuck, is_expectation) = (STUCK.contains(&what), !evidence.readings.is_empty());
+    let is_stuck = STUCK.contains(&what);
+    let is_expectation = !evidence.readings.is_empty();
     let mut named = named(message);
     let focus = if is_expectation {
         let (focus, sentences) = diagnosis::of_expectation(trace, setup, &evidence, at_ns);
@@ -175,7 +176,8 @@ pub fn explain(trace: &[Line], report: &RunReport, setup: &Setup) -> Explanation
     let mut sentences = vec![opening(setup)];
     sentences.extend(setup.deviations());
     sentences.extend(failed_ns.and_then(|_| setup.settings()));
-    let (reads_matter, facts) = (what == "linearizable", Vec::new());
+    let reads_matter = what == "linearizable";
+    let facts = Vec::new();
     let objects =
         if focus.is_contradiction { Objects::of(trace, message, &named, &focus.members) } else { Objects::default() };
     let most = match objects.is_empty() {
@@ -405,7 +407,9 @@ mod tests {
             "#,
         );
         for op in 1..=12_u64 {
-            let (n, at, revision) = (1 + 2 * op, 400_000_000 + op * 10_000_000, op + 20);
+            let n = 1 + 2 * op;
+            let at = 400_000_000 + op * 10_000_000;
+            let revision = op + 20;
             text += &format!(
                 r#"{{"n":{n},"at_ns":{at},"event":"call","op":{op},"client":1,"node":1,"what":"put a size={op}"}}
                 {{"n":{},"at_ns":{},"event":"return","op":{op},"result":"ok","revision":{revision},"answer":"ok"}}
@@ -486,7 +490,8 @@ mod tests {
             "#,
         );
         for (place, from) in [1, 2, 1, 2].into_iter().enumerate() {
-            let (n, at) = (3 + 2 * place, 500_000_000 + place * 700_000_000);
+            let n = 3 + 2 * place;
+            let at = 500_000_000 + place * 700_000_000;
             text += &format!(
                 r#"{{"n":{n},"at_ns":{at},"event":"send","from":{from},"to":{},"kind":"raft.vote","detail":{{"say":"pre-vote"}}}}
                 {{"n":{},"at_ns":{at},"event":"arrive","from":1,"to":2,"kind":"peer.ask"}}
@@ -528,7 +533,8 @@ mod tests {
             "#,
         );
         for op in 1..=60_u64 {
-            let (n, at) = (10 + 3 * op, op * 300_000_000);
+            let n = 10 + 3 * op;
+            let at = op * 300_000_000;
             let what = ["put", "get", "delete"][(op % 3) as usize];
             text += &format!(
                 r#"{{"n":{n},"at_ns":{at},"event":"call","op":{op},"client":1,"node":1,"what":"{what} k/{op}"}}

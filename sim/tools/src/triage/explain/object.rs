@@ -88,10 +88,13 @@ impl Objects {
 
     /// Returns the last event of each kind with which a member has handled one of the objects, and its description.
     pub fn history<'a>(&self, trace: &[&'a Line]) -> Vec<(&'a Line, String)> {
-        let (mut last, mut reached) = (BTreeMap::new(), BTreeMap::new());
+        let mut last = BTreeMap::new();
+        let mut reached = BTreeMap::new();
         let index = self.index.unwrap_or(u64::MAX);
         for &line in trace {
-            let (kind, node, own) = (line.kind(), line.number("node"), line.number("index"));
+            let kind = line.kind();
+            let node = line.number("node");
+            let own = line.number("index");
             let is_member = self.members.is_empty() || self.members.contains(&node);
             let mut passes = || reached.insert((kind, node), own).unwrap_or(0) < index && index <= own;
             let segment = self.segment.as_deref().filter(|path| *path == line.text("path"));

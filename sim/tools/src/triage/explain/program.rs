@@ -63,7 +63,8 @@ pub(super) fn explain(
                 |line: &Line| line.kind() == "call" && message.contains(&format!("(op{},", line.number("op")));
             let place = trace.iter().rposition(is_named).or(faults.last().map(|(place, _)| *place));
             let effect_ns = place.map_or(at_ns, |place| trace[place].at_ns);
-            let (text, steps) = (message.clone(), Default::default());
+            let text = message.clone();
+            let steps = Default::default();
             explanation.cause = Some(Cause {
                 text,
                 place,

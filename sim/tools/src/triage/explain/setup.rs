@@ -68,7 +68,8 @@ impl Setup {
         let has_program = trace.iter().any(|line| line.kind() == evenkeel_sim_base::record::INSTANCE);
         clients.retain(|_, group| *group < resolved.clients.len() && !has_program);
         let lasting = resolved.steps.iter().filter(|step| step.action.lasts_until_quiesce());
-        let (net, disk) = (&resolved.cluster.net, &resolved.cluster.disk);
+        let net = &resolved.cluster.net;
+        let disk = &resolved.cluster.disk;
         let bandwidths = [
             ("net.bandwidth", net.bandwidth),
             ("net.client_bandwidth", net.client_bandwidth),

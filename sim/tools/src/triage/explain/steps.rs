@@ -28,7 +28,9 @@ pub(super) fn executed<'a>(trace: &'a [Line], setup: &Setup, load_end_ns: Option
     let liveness = trace.iter().find(|line| line.kind() == "liveness").map(|line| line.at_ns);
     let faults = if liveness.is_some() { Faults::until(trace, end_ns) } else { Vec::new() };
     let step = |(place, line): (usize, &'a Line)| {
-        let (id, verb, arguments) = (line.text("step"), line.text("verb"), line.text("arguments"));
+        let id = line.text("step");
+        let verb = line.text("verb");
+        let arguments = line.text("arguments");
         let chosen: Vec<(&str, &str)> = (trace[place + 1..].iter())
             .take_while(|other| other.at_ns == line.at_ns)
             .filter(|other| other.kind() == "chosen" && other.text("step") == id)

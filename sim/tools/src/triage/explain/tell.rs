@@ -108,7 +108,8 @@ impl FactCollector<'_> {
         let returns: BTreeMap<u64, &&Line> =
             events.iter().filter(|event| event.kind() == "return").map(|event| (event.number("op"), event)).collect();
         for call in events.iter().filter(|event| event.kind() == "call") {
-            let (op, what) = (call.number("op"), call.text("what"));
+            let op = call.number("op");
+            let what = call.text("what");
             let group = self.setup.group_of(call);
             let is_in_focus = self.focus.groups.is_empty() || group.is_some_and(|it| self.focus.groups.contains(it));
             if self.is_expectation && !is_in_focus {
@@ -182,7 +183,9 @@ impl FactCollector<'_> {
         // For each resumed watch, the number with which it was opened.
         let mut originals = BTreeMap::new();
         for event in events {
-            let (watch, node, what) = (event.number("watch"), asked(event), event.text("what"));
+            let watch = event.number("watch");
+            let node = asked(event);
+            let what = event.text("what");
             let named = self.names("watch", watch);
             let of = || owners.get(&watch).map_or_else(String::new, |group| format!(" of `{group}`"));
             // An expectation says which clients it is about, and a checker names its watch.
@@ -218,7 +221,8 @@ impl FactCollector<'_> {
                         Some(Group { key: format!("reopened {watch}"), many, noun: NONE });
                 }
                 "watch_events" if named => {
-                    let (count, revision) = (event.number("count"), signed(event, "revision"));
+                    let count = event.number("count");
+                    let revision = signed(event, "revision");
                     let events = if count == 1 { "an event".to_owned() } else { format!("{count} events") };
                     let fact = self.tell(event, 6, format!("watch {watch} receives {events}, at revision {revision}"));
                     fact.numbers = Some((revision, revision));
@@ -242,10 +246,12 @@ impl FactCollector<'_> {
     }
 
     fn members(&mut self, events: &[&Line]) {
-        let (mut booted, mut previous) = (BTreeSet::new(), BTreeSet::new());
+        let mut booted = BTreeSet::new();
+        let mut previous = BTreeSet::new();
         let mut leader = BTreeMap::new();
         for event in events {
-            let (node, term) = (event.number("node"), event.number("term"));
+            let node = event.number("node");
+            let term = event.number("term");
             let about = if self.names("n", node) { 2 } else { 0 };
             let group = |key: String, many: String, noun| Some(Group { key, many, noun });
             match event.kind() {
@@ -337,7 +343,9 @@ impl FactCollector<'_> {
         let last = events.iter().rev().find(heard).filter(|event| event.text("kind") != "peer.ask");
         let last = last.filter(|_| self.focus.is_contradiction);
         if let Some(event) = last {
-            let (from, to, kind) = (event.number("from"), event.number("to"), event.text("kind"));
+            let from = event.number("from");
+            let to = event.number("to");
+            let kind = event.text("kind");
             self.tell(event, 5, format!("n{to} receives a message from n{from} ({kind})"));
         }
     }
@@ -390,7 +398,8 @@ fn signed(line: &Line, name: &str) -> i64 {
 /// Describes how long a member is down: the time that the step specifies, or less if the member restarts earlier, for
 /// example because all faults end.
 fn down_for(down: &Line, after: &[&Line]) -> String {
-    let (node, meant) = (down.number("node"), down.number("down_ns"));
+    let node = down.number("node");
+    let meant = down.number("down_ns");
     let again = after.iter().find(|event| event.kind() == "booted" && event.number("node") == node);
     match again.map(|again| again.at_ns - down.at_ns) {
         Some(real) if real < meant => {
@@ -430,7 +439,8 @@ impl Ended {
             };
         };
         let later = duration(ended.at_ns - call.at_ns);
-        let (answer, revision) = (ended.text("answer"), signed(ended, "revision"));
+        let answer = ended.text("answer");
+        let revision = signed(ended, "revision");
         match ended.text("result") {
             "ok" if answer == "ok" => {
                 let words = format!("it succeeds {later} later, at revision {revision}");

@@ -25,7 +25,8 @@ fn has_effect(step: &Step) -> bool {
 
 impl Shrinker<'_> {
     pub(super) fn fewer_faults(&mut self) -> bool {
-        let (tries, mut helped) = (std::mem::replace(&mut self.tries, 1), false);
+        let tries = std::mem::replace(&mut self.tries, 1);
+        let mut helped = false;
         while !self.is_late()
             && let candidates = self.with_fewer_faults(tries)
             && self.improve("removed faults", candidates)
@@ -54,7 +55,8 @@ impl Shrinker<'_> {
     }
 
     fn with_fewer_faults(&mut self, tries: u64) -> Vec<Case> {
-        let (fired, mut random) = (self.fired(), Decisions::new(self.best.decisions.seed() ^ self.at_ns ^ tries));
+        let fired = self.fired();
+        let mut random = Decisions::new(self.best.decisions.seed() ^ self.at_ns ^ tries);
         let mut seen = BTreeSet::new();
         let candidate = |number| {
             let kept = if number == 0 { Vec::new() } else { kept(&fired, &mut random) };

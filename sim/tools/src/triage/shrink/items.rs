@@ -58,7 +58,8 @@ const RUNS: u64 = 24;
 impl Shrinker<'_> {
     /// Removes as many items as possible: first all of them, then halves, and then ever smaller chunks.
     pub(super) fn fewer_items(&mut self) -> bool {
-        let (mut helped, tries) = (false, self.tries);
+        let mut helped = false;
+        let tries = self.tries;
         let mut chunk = items(&self.best.resolved).len();
         while chunk > 0 && !self.is_late() {
             helped |= self.fewer_of(chunk, tries);
@@ -71,7 +72,8 @@ impl Shrinker<'_> {
     /// Removes chunks of `chunk` items, starting from the end. Once the run has been cut after its failure, the last
     /// items usually matter least.
     fn fewer_of(&mut self, chunk: usize, tries: u64) -> bool {
-        let (mut helped, mut left) = (false, usize::MAX);
+        let mut helped = false;
+        let mut left = usize::MAX;
         loop {
             let items = items(&self.best.resolved);
             left = left.min(items.len());

@@ -254,7 +254,8 @@ fn failed_at(verdict: &Verdict) -> u64 {
 /// Measures the size of a run up to its failure.
 pub fn size(resolved: &Resolved, events: &[Event], at_ns: u64) -> Size {
     let before = events.iter().filter(|event| event.at_ns <= at_ns);
-    let (mut faults, mut operations) = (0, 0);
+    let mut faults = 0;
+    let mut operations = 0;
     for event in before {
         match event.kind.as_str() {
             "down" => faults += 1,
@@ -306,7 +307,8 @@ impl Shrinker<'_> {
     /// Looks for a change under which an expectation of the scenario holds.
     fn find_control(&mut self) {
         if self.control.is_none() && self.failed_expectation().is_some() {
-            let (case, controls) = (self.best.clone(), [Control::Faults, Control::FaultsAndSettings]);
+            let case = self.best.clone();
+            let controls = [Control::Faults, Control::FaultsAndSettings];
             self.control =
                 controls.into_iter().find(|control| self.passes_under(*control, &case, case.decisions.seed()));
         }
@@ -373,15 +375,20 @@ impl Shrinker<'_> {
     /// Pops and runs tries until one fails. Returns the index of its candidate, its seed and the time of the failure.
     fn first_that_fails(&mut self, candidates: &[Case], tries: &mut Vec<(usize, u64)>) -> Option<(usize, u64, u64)> {
         let found = Flag::new(false);
-        let (deadline, signature, latest) = (self.deadline, &self.signature, self.latest_failure());
+        let deadline = self.deadline;
+        let signature = &self.signature;
+        let latest = self.latest_failure();
         let jobs = std::iter::from_fn(|| {
             let (place, seed) = if found.get() || is_over(deadline) { None } else { tries.pop() }?;
             Some(((tries.len(), place, seed), candidates[place].attempt(&self.file, seed)))
         });
-        let (mut first, mut runs, mut cores_ns) = (None, 0, 0);
+        let mut first = None;
+        let mut runs = 0;
+        let mut cores_ns = 0;
         // Most candidates pass, and would spend most of their time in the recovery and the final checks.
         let time_limit = latest.checked_add(self.detection_ns).map(Duration::from_nanos);
-        let (limit, extras) = (|input: &mut RunInput| input.time_limit = time_limit, Extras::default());
+        let limit = |input: &mut RunInput| input.time_limit = time_limit;
+        let extras = Extras::default();
         run_changed(jobs, &limit, self.parallel, self.timeout, &extras, self.world, |(left, place, seed), report| {
             runs += 1;
             cores_ns += report.cpu_ns;
@@ -448,7 +455,8 @@ impl Shrinker<'_> {
 
     /// Gives a pass at most `share` of the remaining time, so that one without success cannot starve the others.
     fn limited<T>(&mut self, share: f64, pass: impl FnOnce(&mut Self) -> T) -> T {
-        let (deadline, now) = (self.deadline, Instant::now());
+        let deadline = self.deadline;
+        let now = Instant::now();
         self.deadline = now + deadline.saturating_duration_since(now).mul_f64(share);
         let result = pass(self);
         self.deadline = deadline;

@@ -368,7 +368,9 @@ impl Shrinker<'_> {
     pub(super) fn shorter_gaps(&mut self) -> bool {
         let times = self.times();
         let squeezed = |longest: &dyn Fn(usize) -> i64| {
-            let (mut before, mut shift, mut table) = (0, 0, Vec::new());
+            let mut before = 0;
+            let mut shift = 0;
+            let mut table = Vec::new();
             for (place, time) in times.iter().enumerate() {
                 let gap = time - before;
                 shift += (gap - longest(place)).max(0);

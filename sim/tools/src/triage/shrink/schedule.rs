@@ -36,7 +36,9 @@ impl Shrinker<'_> {
     /// Minimizes delays: first all of them, then halves, and then ever smaller chunks.
     pub(super) fn plain_schedule(&mut self) -> bool {
         let mut drawn = self.times_drawn();
-        let (mut helped, mut chunk, before) = (false, drawn.len(), self.runs);
+        let mut helped = false;
+        let mut chunk = drawn.len();
+        let before = self.runs;
         self.tries = 1;
         while 0 < chunk && !drawn.is_empty() {
             let mut left = Vec::new();

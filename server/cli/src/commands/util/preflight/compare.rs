@@ -42,8 +42,8 @@ pub async fn members(client: &Client, report: &mut Report) -> Result<Vec<Member>
     }
     let mut voters = Vec::new();
     for member in list.members {
-        let (name, mut outcome) =
-            (format!("{} ({:x})", member.name, member.id), Err("it has never started; start or remove it".into()));
+        let name = format!("{} ({:x})", member.name, member.id);
+        let mut outcome = Err("it has never started; start or remove it".into());
         for url in &member.client_urls {
             // A learner accepts no login, and serves no other request that is used here.
             if member.is_learner {

@@ -134,11 +134,13 @@ impl Preflight {
         let parent = self.scratch_dir.clone().or_else(|| Some(layout.as_ref()?.member.parent()?.to_owned()));
         let scratch = parent.unwrap_or_else(std::env::temp_dir);
         let listen = |kind| signal(kind).map_err(|error| format!("cannot listen for signals: {error}"));
-        let (mut interrupt, mut terminate) = (listen(SignalKind::interrupt())?, listen(SignalKind::terminate())?);
+        let mut interrupt = listen(SignalKind::interrupt())?;
+        let mut terminate = listen(SignalKind::terminate())?;
         evenkeel_server::env::real::files::raise_limit();
         let disk = Arc::new(ScratchDisk::open(&scratch).map_err(|error| error.to_string())?);
         let unusable = |error| format!("cannot create a file in {}: {error}; set --scratch-dir", scratch.display());
-        let (backup, mut report) = (disk.unnamed_file().map_err(unusable)?, Report::default());
+        let backup = disk.unnamed_file().map_err(unusable)?;
+        let mut report = Report::default();
         let rehearsed = tokio::select! {
             biased;
             _ = interrupt.recv() => return Err("interrupted".into()),
@@ -172,12 +174,15 @@ async fn rehearse(
     let leases_before = compare::lease_ids(client).await?;
     download(client, dir, backup).await.map_err(|why| format!("cannot save a snapshot: {why}"))?;
     let file = backup.try_clone().and_then(ProgressFile::new).map_err(|error| error.to_string())?;
-    let (file, began) = (file.with(Progress::on_terminal("rehearsing the import"), 1), Instant::now());
+    let file = file.with(Progress::on_terminal("rehearsing the import"), 1);
+    let began = Instant::now();
     let disk: Arc<dyn Disk> = scratch.clone();
-    let (config, options) = (Config::default(), Options { skip_hash_check: true, ..Options::default() });
+    let config = Config::default();
+    let options = Options { skip_hash_check: true, ..Options::default() };
     let restored = restore(&config, &disk, &file, options).await.map_err(|error| error.to_string())?;
     scratch.flush().map_err(|error| error.to_string())?;
-    let (copied, loading) = (began.elapsed().as_secs_f64(), Instant::now());
+    let copied = began.elapsed().as_secs_f64();
+    let loading = Instant::now();
     drop(file);
     let directory = Directory::read(disk).await?;
     let loaded = loading.elapsed().as_secs_f64();
@@ -213,7 +218,8 @@ async fn rehearse(
 
 async fn download(client: &Client, dir: &Path, mut file: &File) -> Result<(), Box<dyn std::error::Error>> {
     let mut progress = Progress::on_terminal("saving a snapshot");
-    let (mut pieces, mut saved) = (client.snapshot().await?, 0);
+    let mut pieces = client.snapshot().await?;
+    let mut saved = 0;
     while let Some(piece) = pieces.message().await? {
         if saved == 0 {
             let needed = piece.remaining_bytes().saturating_add(piece.blob().len() as u64).saturating_mul(2);
@@ -238,6 +244,7 @@ fn check_directory(layout: &Layout<'_>, backup: File, bytes: u64) -> Result<Stri
     fs::create_dir_all(&probe).map_err(|error| format!("cannot create {}: {error}", probe.display()))?;
     let (exchanged, _) = (layout.check_exchange(&probe), fs::remove_dir(&probe));
     exchanged?;
-    let (free, needed) = (require_import_space(layout, bytes)?, bytes + SPARE_BYTES);
+    let free = require_import_space(layout, bytes)?;
+    let needed = bytes + SPARE_BYTES;
     Ok(format!("member {id:x}; needs {} of {} free", size(needed), size(free)))
 }

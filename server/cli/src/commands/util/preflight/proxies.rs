@@ -29,7 +29,8 @@ async fn head(url: &str) -> Option<Vec<String>> {
     let mut stream = dial::connect(url, None).await.ok()?;
     let request = format!("GET /version HTTP/1.1\r\nHost: {}\r\nConnection: close\r\n\r\n", parsed.host());
     stream.write_all(request.as_bytes()).await.ok()?;
-    let (mut lines, mut head) = (BufReader::new(stream.take(HEAD_BYTES_MAX)).lines(), Vec::new());
+    let mut lines = BufReader::new(stream.take(HEAD_BYTES_MAX)).lines();
+    let mut head = Vec::new();
     while let Some(line) = lines.next_line().await.ok()?.filter(|line| !line.is_empty()) {
         head.push(line);
     }

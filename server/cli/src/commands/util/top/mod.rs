@@ -164,7 +164,8 @@ impl Members {
     async fn discover(&self) -> Result<Vec<pb::Member>, evenkeel_client::Error> {
         let channel = self.client.channel();
         let read = |path| Call::read(path).with_attempts(self.given.len() as u32 + 1);
-        let (call, request) = (read("/etcdserverpb.Cluster/MemberList"), pb::MemberListRequest::default());
+        let call = read("/etcdserverpb.Cluster/MemberList");
+        let request = pb::MemberListRequest::default();
         let error = match channel.unary::<pb::MemberListResponse>(&call, &request).await {
             Ok(listed) => return Ok(listed.members),
             Err(error) if error.code() == Code::DeadlineExceeded => return Err(error),
@@ -196,7 +197,9 @@ impl Members {
 
         let call = Call::read(SAMPLE_PATH).with_timeout(timeout);
         let calls = self.open.iter().map(|(_, client)| client.channel().unary::<SampleResponse>(&call, request));
-        let (mut samples, mut responded, mut failures) = (Vec::new(), BTreeSet::new(), Vec::new());
+        let mut samples = Vec::new();
+        let mut responded = BTreeSet::new();
+        let mut failures = Vec::new();
         let mut others = Vec::new();
         for ((url, _), response) in self.open.iter().zip(join_all(calls).await) {
             match response {

@@ -129,7 +129,8 @@ impl Report {
         let Responses { samples, others, failures } = responses;
         let revision = |sample: &&SampleResponse| sample.header.unwrap_or_default().revision;
         // Every member stores all keys, so they are taken from the most up-to-date member only.
-        let (newest, mut tables) = (samples.iter().max_by_key(revision), <[Table; 3]>::default());
+        let newest = samples.iter().max_by_key(revision);
+        let mut tables = <[Table; 3]>::default();
         newest.iter().flat_map(|sample| &sample.stored).for_each(|stored| tables[0].merge(stored));
         for sample in &samples {
             for (sum, table) in tables.iter_mut().zip([&sample.prefixes, &sample.clients, &sample.keys]) {
@@ -144,7 +145,8 @@ impl Report {
             let first = if index == 0 { orders[0] } else { order.filter(has_rates).unwrap_or(Order::Operations) };
             table.rows.sort_by_key(|row| Reverse((first.value(row), orders.map(|order| order.value(row)))));
         }
-        let (cluster, rates) = (Cluster::new(&samples, &others), calls::rates(&samples, interval));
+        let cluster = Cluster::new(&samples, &others);
+        let rates = calls::rates(&samples, interval);
         let reader = tables[1].rows.iter().max_by_key(|row| row.sent_bytes);
         let reader = reader.map(|row| (row, row.sent_bytes as f64 / interval.as_secs_f64()));
         Report {
@@ -164,7 +166,8 @@ impl Report {
 
     /// Returns the rows that a table shows, and the sum of the others.
     fn shown(&self, index: usize, rows: usize) -> (&[Row], Row) {
-        let (table, rows) = (&self.tables[index], if index == 0 { rows } else { rows.div_ceil(2) });
+        let table = &self.tables[index];
+        let rows = if index == 0 { rows } else { rows.div_ceil(2) };
         let (shown, rest) = table.rows.split_at(rows.min(table.rows.len()));
         let mut other = table.other.clone().unwrap_or_default();
         rest.iter().for_each(|row| add(&mut other, row));
@@ -200,7 +203,8 @@ impl Report {
             "total": numbers(&self.total(), &COLUMNS),
         });
         for (index, (_, name, columns)) in TABLES.into_iter().enumerate() {
-            let ((shown, other), columns) = (self.shown(index, rows.unwrap_or(usize::MAX)), &COLUMNS[columns]);
+            let (shown, other) = self.shown(index, rows.unwrap_or(usize::MAX));
+            let columns = &COLUMNS[columns];
             let named = |row: &Row| {
                 let mut numbers = numbers(row, columns);
                 numbers.insert("name".into(), printable(&row.name).into());

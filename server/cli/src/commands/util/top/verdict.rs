@@ -98,7 +98,8 @@ impl Verdict {
     }
 
     fn judge_quorum(&mut self, cluster: &Cluster) {
-        let (voters, up) = (cluster.voters().count(), cluster.voters().filter(|voter| voter.is_up).count());
+        let voters = cluster.voters().count();
+        let up = cluster.voters().filter(|voter| voter.is_up).count();
         let down = names(cluster.members.iter().filter(|member| !member.is_up));
         if up < cluster.quorum() {
             let problem =
@@ -230,7 +231,8 @@ impl Verdict {
 
     /// Returns the verdict, the worst findings, and the step for the first of them.
     pub fn lines(&self) -> Vec<String> {
-        let (health, mut findings) = (self.health(), self.findings.iter().take(SHOWN_FINDINGS));
+        let health = self.health();
+        let mut findings = self.findings.iter().take(SHOWN_FINDINGS);
         let mut lines = vec![match findings.next() {
             None => "Healthy: there is nothing to do.".to_owned(),
             Some(first) if health == Health::Healthy => format!("Healthy, but {}.", first.problem),

@@ -257,7 +257,9 @@ fn a_renewal_that_came_in_time_holds_the_lease_until_it_is_answered() {
         let due = rig.leases.due(after(seconds), usize::MAX).unwrap_or_default();
         due.into_iter().map(|due| due.id.0).collect::<Vec<i64>>()
     };
-    let (first, second, late) = (asked(1, 9), asked(1, 9), asked(2, 13));
+    let first = asked(1, 9);
+    let second = asked(1, 9);
+    let late = asked(2, 13);
     assert_eq!(due(13), [2], "nobody asked for this one in time");
     assert_eq!(due(17), [1, 2], "nothing holds it for ever");
     assert_eq!(rig.leases.renew(&late, lease(2), after(13)), Renewal::Expired);
@@ -277,7 +279,8 @@ fn a_renewal_that_came_before_its_leader_had_caught_up_is_in_time() {
     let mut rig = Rig::new();
     rig.leases.leader_term_began(TERM, TERMS);
     rig.grant(1, 10);
-    let (early, given_up) = (rig.leases.asked(LeaseId(1), TERM, rig.now), rig.leases.asked(LeaseId(1), TERM, rig.now));
+    let early = rig.leases.asked(LeaseId(1), TERM, rig.now);
+    let given_up = rig.leases.asked(LeaseId(1), TERM, rig.now);
     drop(given_up);
     rig.leases.caught_up(TERM, &rig.store, true, rig.now);
     let end = rig.now + Duration::from_secs(10) + GRACE;
@@ -292,7 +295,8 @@ fn a_renewal_that_came_before_its_leader_had_caught_up_is_in_time() {
 fn a_renewal_that_overtakes_the_grant_holds_the_lease_until_it_is_answered() {
     let mut rig = Rig::leading(&[]);
     let leases = std::mem::take(&mut rig.leases);
-    let (early, given_up) = (leases.asked(LeaseId(1), TERM, rig.now), leases.asked(LeaseId(1), TERM, rig.now));
+    let early = leases.asked(LeaseId(1), TERM, rig.now);
+    let given_up = leases.asked(LeaseId(1), TERM, rig.now);
     drop(given_up);
     rig.grant(1, 10);
     leases.applied(&Command::LeaseGrant { id: LeaseId(1), ttl_seconds: 10 }, &rig.store, rig.now);

@@ -15,9 +15,12 @@ use crate::util::random::RandomPurpose;
 impl Handover {
     /// If it `assumes`, a silent voter that runs counts with what it has acknowledged.
     pub(super) fn view(&self, at: Moment<'_>, reason: Reason, assumes: bool) -> View {
-        let (config, raft, leader) = (&self.context.config, at.raft, NodeId(self.context.ids.member));
+        let config = &self.context.config;
+        let raft = at.raft;
+        let leader = NodeId(self.context.ids.member);
         let Leadership { reports, delays, stall, .. } = &self.leadership;
-        let (followers, wanted) = (self.followers(at), stall.wanted(config, raft));
+        let followers = self.followers(at);
+        let wanted = stall.wanted(config, raft);
         let assumed = raft.progress().filter(|(id, _)| assumes && followers.contains(id));
         let assumed = assumed.map(|(id, it)| (id, Voter { last_index: it.matched.0, ..Voter::default() }));
         let reported = reports.iter().map(|(id, report)| (*id, survey::voter(config, report)));
@@ -58,7 +61,8 @@ impl Handover {
         let links = responders.iter().filter_map(|id| Some((*id, link(id)?))).collect();
         let disk = self.leadership.slowness.as_ref().map_or(Duration::ZERO, |it| it.disk_delay);
         voters.insert(leader, Voter { condition, disk, links, last_index: raft.last_index().0, ..Voter::default() });
-        let (configuration, tolerated) = (raft.configuration().clone(), self.tolerated());
+        let configuration = raft.configuration().clone();
+        let tolerated = self.tolerated();
         View {
             leader,
             configuration,

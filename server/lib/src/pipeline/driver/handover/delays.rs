@@ -114,9 +114,11 @@ impl Delays {
         let Some(link) = self.links.get_mut(&from) else { return };
         (link.responded, link.responses) = (Some(now), link.responses.saturating_add(1));
         let Some((_, at)) = link.sent.take_if(|(sent, _)| *sent <= round) else { return };
-        let (round_trip, (count, sum)) = (now.saturating_sub(at), link.window.round_trips);
+        let round_trip = now.saturating_sub(at);
+        let (count, sum) = link.window.round_trips;
         link.window.round_trips = (count + 1, sum + round_trip);
-        let (due, responses) = (std::mem::take(&mut link.uncounted.0), std::mem::take(&mut link.responses));
+        let due = std::mem::take(&mut link.uncounted.0);
+        let responses = std::mem::take(&mut link.responses);
         link.window.heartbeats = link.window.heartbeats.saturating_add(due);
         link.window.lost = link.window.lost.saturating_add_unsigned(due).saturating_sub_unsigned(responses);
         if link.recheck == Recheck::Awaited {
@@ -172,7 +174,8 @@ mod tests {
 
     /// The typical delay in milliseconds after 10 s of heartbeats. `response` gives each one's round trip, unless it is lost.
     fn typical(response: impl Fn(u64) -> Option<u64>) -> u128 {
-        let (mut delays, ms) = (Delays::default(), Duration::from_millis);
+        let mut delays = Delays::default();
+        let ms = Duration::from_millis;
         for round in 0..=100 {
             delays.tick(ms(100 * round), ms(7_000), |_| true);
             delays.sent_heartbeat(FOLLOWER, Round(round), || ms(100 * round));

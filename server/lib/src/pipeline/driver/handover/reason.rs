@@ -91,7 +91,8 @@ impl Handover {
     }
 
     fn delay_reason(&mut self, at: Moment<'_>) -> Option<Reason> {
-        let (config, followers) = (&self.context.config, self.responders(at));
+        let config = &self.context.config;
+        let followers = self.responders(at);
         let delays = &self.leadership.delays;
         let slowest = |delay: fn(&Delays, NodeId) -> Option<Duration>| {
             followers.iter().filter_map(|id| delay(delays, *id)).max().unwrap_or_default()

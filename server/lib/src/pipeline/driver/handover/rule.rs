@@ -110,7 +110,8 @@ impl View {
     /// The best of those. One that another voter would outdo is no successor, because it would hand over again.
     pub(super) fn successors(&self) -> BTreeSet<NodeId> {
         mutant!(self.mutants, SharedSlownessMovesLeader => return self.improvements());
-        let (improvements, unserved) = (self.improvements(), self.unserved_quorum());
+        let improvements = self.improvements();
+        let unserved = self.unserved_quorum();
         // The other voters may share the leader's fault.
         let prefers_unserved = !improvements.is_disjoint(&unserved);
         let is_eligible = |id: &NodeId| !prefers_unserved || unserved.contains(id);

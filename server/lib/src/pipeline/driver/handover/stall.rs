@@ -75,7 +75,8 @@ impl Stall {
 
     /// The next index that each follower needs, if the next commit waits for it and it has stored nothing during the timeout.
     pub(super) fn wanted(&self, config: &Config, raft: &Raft) -> BTreeMap<NodeId, Index> {
-        let (tick, timeout) = (config.heartbeat_interval, self.timeout(config, raft));
+        let tick = config.heartbeat_interval;
+        let timeout = self.timeout(config, raft);
         let has_stalled = |id| self.matched.get(&id).is_some_and(|(_, since)| timeout <= tick * (self.ticks - since));
         let stalled =
             raft.progress().filter(|(id, it)| 0 < self.ticks && has_stalled(*id) && is_awaited(raft, it.matched));

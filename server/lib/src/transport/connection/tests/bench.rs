@@ -57,7 +57,8 @@ impl Bench {
         wrap: impl FnOnce(Arc<dyn Disk>, Arc<Counts>) -> Arc<dyn Disk>,
         change: impl FnOnce(&mut Config),
     ) -> Bench {
-        let (clock, counts) = (Arc::new(StillClock::default()), Arc::new(Counts::default()));
+        let clock = Arc::new(StillClock::default());
+        let counts = Arc::new(Counts::default());
         let rig = Rig::start_in(clock.clone(), |disk| wrap(disk, counts.clone()), change).await;
         let listener = Arc::new(crate::ports::routes::client_listener(rig.services.clone()));
         Bench { rig, counts, clock, listener, stop: watch::Sender::new(false) }
@@ -89,7 +90,8 @@ impl Bench {
     ) -> Client {
         tokio::spawn(serve(theirs, Default::default(), self.listener.clone(), self.stop.subscribe()));
         let limits = Limits { stream_window: window, connection_window: WIDE, ..Limits::default() };
-        let (http2, input) = (Connection::client(limits, Duration::ZERO), BytesMut::new());
+        let http2 = Connection::client(limits, Duration::ZERO);
+        let input = BytesMut::new();
         Client { socket, http2, input, answers: BTreeMap::new(), buffer: vec![0; SOCKET_BYTES] }
     }
 }

@@ -72,7 +72,8 @@ fn no_operation_has_become_a_fifth_dearer() {
     let _entered = runtime.enter();
     // Its part for values just written holds a third of the keys.
     let bench = runtime.block_on(Bench::start_on(counting, |config| config.value_cache_bytes = 5 << 20));
-    let (mut client, mut watcher) = (bench.connect(WIDE), bench.connect(WIDE));
+    let mut client = bench.connect(WIDE);
+    let mut watcher = bench.connect(WIDE);
     let page = |first| pb::RangeRequest { key: key(first), limit: 500, ..list(KEYS) };
     let newest = |number| pb::RangeRequest { key: key(KEYS - 1 - number), ..Default::default() };
     macro_rules! counted {
@@ -132,7 +133,9 @@ impl Disk for Counting<dyn Disk> {
         self.0.list(dir)
     }
     fn open(&self, path: &str, mode: OpenMode) -> Pending<Arc<dyn File>> {
-        let (opened, counts, is_spare) = (self.0.open(path, mode), self.1.clone(), path.ends_with(".spare"));
+        let opened = self.0.open(path, mode);
+        let counts = self.1.clone();
+        let is_spare = path.ends_with(".spare");
         // A spare becomes a segment under another name. Until then it is filled with zeros at its own pace.
         Box::pin(async move { Ok(Arc::new(CountedFile { file: Counting(opened.await?, counts), is_spare }) as _) })
     }

@@ -21,7 +21,9 @@ async fn versions(client: &mut Client, stream: StreamId, last: i64) -> Vec<i64> 
 #[tokio::test]
 async fn events_keep_their_order_between_the_feed_and_their_stream() {
     let bench = Bench::start(|_| {}).await;
-    let (mut writer, mut quick, mut slow) = (bench.connect(WIDE), bench.connect(WIDE), bench.connect(200));
+    let mut writer = bench.connect(WIDE);
+    let mut quick = bench.connect(WIDE);
+    let mut slow = bench.connect(200);
     let with_prev = pb::WatchCreateRequest { prev_kv: true, ..of_key(1) };
     let streams = [quick.watch(of_key(1)).await, quick.watch(with_prev).await, slow.watch(of_key(1)).await];
     // The feed takes the small ones, while a window is open.
@@ -39,8 +41,8 @@ async fn events_keep_their_order_between_the_feed_and_their_stream() {
 #[tokio::test]
 async fn a_watcher_that_was_fed_is_told_of_no_progress_and_a_quiet_one_is() {
     let bench = Bench::start(|_| {}).await;
-    let (mut client, told) =
-        (bench.connect(WIDE), |number| pb::WatchCreateRequest { progress_notify: true, ..of_key(number) });
+    let mut client = bench.connect(WIDE);
+    let told = |number| pb::WatchCreateRequest { progress_notify: true, ..of_key(number) };
     let stream = client.watch(told(1)).await;
     client.say(stream, &create(told(2)), false);
     assert_eq!(client.next(stream).await.watch_id, 1);
@@ -62,7 +64,8 @@ async fn a_watcher_that_was_fed_is_told_of_no_progress_and_a_quiet_one_is() {
 async fn streams_that_take_all_the_room_and_are_not_read_are_reset_for_the_sake_of_the_others() {
     // Room for 2,000 bytes beside the largest response.
     let bench = Bench::start(|config| config.capacity.bytes_per_connection = 16_000).await;
-    let (mut writer, mut client) = (bench.connect(WIDE), bench.connect(200));
+    let mut writer = bench.connect(WIDE);
+    let mut client = bench.connect(200);
     let unread = [client.watch(of_key(1)).await, client.watch(of_key(1)).await];
     let read = client.watch(of_key(2)).await;
     writer.call::<()>("KV/Put", put(1, 5_000)).await;

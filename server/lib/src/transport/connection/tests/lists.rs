@@ -68,7 +68,8 @@ async fn a_list_in_parts_is_the_same_list() {
 
 #[tokio::test]
 async fn a_whole_list_has_each_row_once_wherever_its_turns_end() {
-    let (bench, keys) = (Bench::start(|_| {}).await, 2 * thresholds::ROWS_PER_TURN.get() + 2);
+    let bench = Bench::start(|_| {}).await;
+    let keys = 2 * thresholds::ROWS_PER_TURN.get() + 2;
     let mut client = bench.connect(WIDE);
     for numbers in Vec::from_iter(0..keys).chunks(100) {
         let puts = numbers.iter().map(|number| pb::request_op::Request::RequestPut(put(*number, 8)));
@@ -198,7 +199,8 @@ async fn lists_and_watches_of_one_connection_do_not_wait_for_each_other() {
         (config.limits.whole_list_bytes, config.capacity.bytes_per_connection) = (PART_BYTES, 16_000);
     });
     let bench = bench.await;
-    let (mut writer, mut client) = (bench.connect(WIDE), bench.connect(200));
+    let mut writer = bench.connect(WIDE);
+    let mut client = bench.connect(200);
     for number in 0..KEYS {
         writer.call::<()>("KV/Put", put(number, VALUE_BYTES)).await;
     }

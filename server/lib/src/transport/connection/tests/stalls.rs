@@ -14,7 +14,8 @@ const BUDGET: usize = 1 << 20;
 /// Returns what the client has received when the stream ends. Another watch on the connection must not be affected.
 async fn stall<Q: prost::Message>(name: &str, request: Q, window: usize) -> Answer {
     let bench = Bench::start(|config| config.capacity.bytes_in_flight = BUDGET).await;
-    let (mut writer, mut client) = (bench.connect(WIDE), bench.connect(0));
+    let mut writer = bench.connect(WIDE);
+    let mut client = bench.connect(0);
     writer.call::<()>("KV/Put", put(1, 20_000)).await;
     let other = client.ask("Watch/Watch", || create(pb::WatchCreateRequest { key: key(2), ..Default::default() }));
     client.http2.grant(other, 1 << 20);

@@ -15,10 +15,12 @@ const RESOURCE_EXHAUSTED: &str = "8";
 async fn watchers_that_do_not_fit_are_rejected_while_requests_are_served_and_their_bytes_return() {
     const BUDGET: usize = 2 << 20;
     let bench = Bench::start(|config| config.capacity.bytes_in_flight = BUDGET).await;
-    let (mut client, mut other) = (bench.connect(WIDE), bench.connect(WIDE));
+    let mut client = bench.connect(WIDE);
+    let mut other = bench.connect(WIDE);
     let used = || bench.rig.context.metrics.limits.bytes_in_flight.used.get() as usize;
     let watcher = || pb::WatchCreateRequest { key: key(9), ..Default::default() };
-    let (stream, mut watchers) = (client.watch(watcher()).await, 1);
+    let stream = client.watch(watcher()).await;
+    let mut watchers = 1;
     let rejected = loop {
         client.say(stream, &create(watcher()), false);
         match client.next(stream).await {

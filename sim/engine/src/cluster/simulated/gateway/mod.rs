@@ -60,7 +60,8 @@ impl Connector for Adapter {
         listener.router =
             Some(Box::new(Endpoint { adapter: self.clone(), url: url_beside(url), idle: Arc::default() }));
         (listener.limits.streams, listener.message_bytes_max) = (i32::MAX as u32, i32::MAX as usize);
-        let ((client, server), stop) = (tokio::io::duplex(CONNECTION_BYTES), watch::Sender::new(false));
+        let (client, server) = tokio::io::duplex(CONNECTION_BYTES);
+        let stop = watch::Sender::new(false);
         tokio::spawn(async move {
             connection::serve(server, Origin::default(), Arc::new(listener), stop.subscribe()).await
         });
@@ -130,9 +131,11 @@ struct Call {
 
 impl Call {
     async fn run(&self, mut requests: Requests, pieces: &mpsc::Sender<Piece>) -> Result<(), Status> {
-        let (protocol, below) = (self.endpoint.adapter.protocol, |count| self.endpoint.below(count));
+        let protocol = self.endpoint.adapter.protocol;
+        let below = |count| self.endpoint.below(count);
         // The workloads send a single request on every other call, including a keep-alive.
-        let (is_http, is_watch) = (protocol == GatewayProtocol::Http, self.method.name() == "Watch");
+        let is_http = protocol == GatewayProtocol::Http;
+        let is_watch = self.method.name() == "Watch";
         let Some(first) = requests.try_next().await?.map(|request| self.encode(request)) else { return Ok(()) };
         let (mut reader, mut writer) = self.endpoint.socket().await?;
         let len = (is_http && !is_watch && below(2) == 0).then_some(first.len());

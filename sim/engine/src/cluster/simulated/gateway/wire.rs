@@ -55,7 +55,8 @@ pub(crate) fn head(protocol: GatewayProtocol, route: &str, fields: &[String], le
 
 /// Splits `text` at random into HTTP chunks, or into the frames of a WebSocket message with pings between them.
 pub(crate) fn framed(protocol: GatewayProtocol, mut text: &[u8], below: &dyn Fn(u64) -> u64) -> Vec<u8> {
-    let (mut out, mut opcode) = (Vec::new(), TEXT);
+    let mut out = Vec::new();
+    let mut opcode = TEXT;
     while !text.is_empty() {
         let part;
         (part, text) = text.split_at(if below(3) == 0 { 1 + below(text.len() as u64) as usize } else { text.len() });
@@ -140,7 +141,8 @@ impl Response<'_> {
     }
 
     async fn websocket_message(&mut self) -> Result<Option<Vec<u8>>, Status> {
-        let (mut text, mut expected) = (Vec::new(), TEXT);
+        let mut text = Vec::new();
+        let mut expected = TEXT;
         loop {
             let [first, short_len] = self.reader.read_u16().await.map_err(reset)?.to_be_bytes();
             let len = match short_len {

@@ -15,7 +15,8 @@ use crate::cluster::{Machine, mutant_config};
 
 /// Returns the configuration of the machine's next process.
 pub(crate) fn start_config(machine: &Machine<SimHost>) -> Config {
-    let (options, checks) = (machine.start_options(), machine.config.checks);
+    let options = machine.start_options();
+    let checks = machine.config.checks;
     Config {
         checks: if machine.rejoins() { Checks { repair: true, rejoin: true, ..checks } } else { checks },
         release: options.release,
@@ -94,7 +95,8 @@ fn auto_compaction(settings: &Settings) -> Option<CompactionRetention> {
 
 /// Starts from the production limits. If the scenario uses smaller batches, history is scanned in smaller parts too.
 fn watch_limits(settings: &Settings) -> WatchLimits {
-    let (usual, events) = (WatchLimits::DEFAULT, settings.watch_batch as usize);
+    let usual = WatchLimits::DEFAULT;
+    let events = settings.watch_batch as usize;
     WatchLimits {
         log_events: settings.watch_log as usize,
         batch: PullLimit { events, ..usual.batch },

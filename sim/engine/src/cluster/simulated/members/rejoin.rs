@@ -27,7 +27,8 @@ impl SimHost {
 impl SimCluster {
     /// Returns false if the member could not rejoin: it does so only once, and only as a listed voter.
     pub(super) fn corrupt_checkpoints(&self, number: u64) -> bool {
-        let (machine, id) = (self.machine(number), self.names.id(number));
+        let machine = self.machine(number);
+        let id = self.names.id(number);
         let checkpoints: Vec<_> =
             machine.disk.files().into_iter().filter(|(path, _)| path.ends_with(".ckpt")).collect();
         let is_listed = self.names.configuration().voters.contains(&NodeId(id)) && !self.names.may_change();

@@ -101,6 +101,7 @@ impl MemberObserver {
 /// Returns the segment and the offset up to which the end file says that the WAL is durable.
 pub(crate) fn recorded_end(disk: &SimDisk) -> Option<(u32, u64)> {
     let bytes = disk.peek(END_FILE, DURABLE_END_AT, 8).filter(|_| disk.is_durable(END_FILE, DURABLE_END_AT, 8))?;
-    let (segment, offset) = (bytes.first_chunk()?, bytes.last_chunk()?);
+    let segment = bytes.first_chunk()?;
+    let offset = bytes.last_chunk()?;
     Some((u32::from_le_bytes(*segment), u32::from_le_bytes(*offset).into()))
 }

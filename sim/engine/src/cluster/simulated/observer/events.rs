@@ -114,7 +114,9 @@ impl MemberObserver {
         let fields = [node, ("term", Value::U64(hard_state.term.0)), ("last", Value::U64(last_index.0))];
         self.run_log.log_with("booted", &fields, || {
             let vote = hard_state.vote.map_or(0, |id| self.names.number(id.0));
-            let (last_term, release, storage) = (last_term.0, release.minor(), storage.minor());
+            let last_term = last_term.0;
+            let release = release.minor();
+            let storage = storage.minor();
             json!({"vote": vote, "last_term": last_term, "applied": applied.0, "release": release, "storage": storage})
         });
         self.run_log.happened("boot", Some(member.0));
@@ -130,7 +132,8 @@ impl MemberObserver {
         let stored = Stored::HardState { term: found.term, vote: found.vote };
         self.run_log.observe(Observation::Durable { member, stored });
         for (place, (index, term)) in log.iter().enumerate() {
-            let (index, term) = (Index(index.0), Term(term.0));
+            let index = Index(index.0);
+            let term = Term(term.0);
             let stored = match place {
                 0 => Stored::Snapshot { index, term },
                 _ => Stored::Entry { index, term },
@@ -228,7 +231,8 @@ impl MemberObserver {
                 let is_right =
                     self.run_log.divergence().reached(self.run_log.now(), member.0, (index.0, state_hash), false);
                 let position = Applied { index: Index(index.0), term: Term(term.0), ..Applied::default() };
-                let (revision, hash) = (Revision(revision), Some(folded(state_hash)));
+                let revision = Revision(revision);
+                let hash = Some(folded(state_hash));
                 let applied = if is_right { Applied { revision, hash, cause, writes, ..position } } else { position };
                 self.run_log.observe(Observation::Applied { member, applied });
             }
@@ -338,7 +342,8 @@ impl MemberObserver {
                     self.run_log.happened("downgrade.enabled", None);
                 }
                 let text = |version: Option<_>| version.map_or_else(|| "none".to_owned(), |v| format!("{v}"));
-                let (version, downgrade) = (text(version), text(downgrade));
+                let version = text(version);
+                let downgrade = text(downgrade);
                 let fields = [node, ("version", Value::Text(&version)), ("downgrade", Value::Text(&downgrade))];
                 self.run_log.log("cluster_version", &fields);
             }

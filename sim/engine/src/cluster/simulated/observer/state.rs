@@ -34,7 +34,8 @@ pub(super) struct Shown {
 
 impl MemberObserver {
     pub(super) fn on_state(&self, occasion: Occasion, state: &StateView<'_>) {
-        let (mut shown, member) = (self.shown.lock().expect("one thread"), self.number);
+        let mut shown = self.shown.lock().expect("one thread");
+        let member = self.number;
         let index = state.store.applied().0;
         match occasion {
             Occasion::BackedUp => {
@@ -64,7 +65,8 @@ impl MemberObserver {
             }
         }
         if let Some(states) = self.run_log.lock().states.upgrade() {
-            let (mut states, key) = (states.lock().expect("one thread"), (index, state.store.state_hash()));
+            let mut states = states.lock().expect("one thread");
+            let key = (index, state.store.state_hash());
             states.entry(key).or_insert_with(|| (Contents::of(state), self.run_log.now()));
             if STATES_KEPT < states.len() {
                 states.pop_first();
@@ -86,7 +88,8 @@ impl MemberObserver {
 
     /// Reports the parts of the state that decide which requests the member accepts.
     pub fn on_admission(&self, occasion: Occasion, admission: Admission) {
-        let (before, member) = (self.shown.lock().expect("one thread").admission.replace(admission), self.number);
+        let before = self.shown.lock().expect("one thread").admission.replace(admission);
+        let member = self.number;
         let before = before.map(|before| Admission { index: admission.index, ..before });
         if occasion == Occasion::Loaded || before != Some(admission) {
             self.run_log.observe(Observation::Admission { member, state: admission });
@@ -99,8 +102,8 @@ impl MemberObserver {
     /// Reports whether the member's backlog may exceed its limit. `has_published` says that it has just published its
     /// applied index.
     pub(super) fn note_backlog(&self, has_published: bool) {
-        let (mut shown, (committed, applied)) =
-            (self.shown.lock().expect("one thread"), self.with(|seen| (seen.committed, seen.applied)));
+        let mut shown = self.shown.lock().expect("one thread");
+        let (committed, applied) = self.with(|seen| (seen.committed, seen.applied));
         if has_published {
             shown.published = applied;
         }

@@ -31,7 +31,8 @@ const BATCH_BYTES: u64 = 552;
 
 /// Checks the key index, the size of the store and the keys of each lease.
 pub(super) fn check_store(findings: &mut Findings, store: &Store, model: Option<&Model>) {
-    let (revision, compacted) = (Revision(store.revision().0), Revision(store.compacted().0));
+    let revision = Revision(store.revision().0);
+    let compacted = Revision(store.compacted().0);
     findings.exactly("a pending sweep", !store.is_swept(), false);
     let model = model.filter(|model| model.oldest() <= revision && revision <= model.head());
     // Without the history that it needs from the model, the counters are compared with the member's readable versions.
@@ -39,7 +40,8 @@ pub(super) fn check_store(findings: &mut Findings, store: &Store, model: Option<
         store.versions().map(|row| (Bytes::copy_from_slice(&row.key), value_len(&row.kind))).collect()
     });
     let keys = BTreeSet::from_iter(versions.iter().map(|(key, _)| key)).len();
-    let (usage, (indexed_keys, indexed_versions)) = (store.usage(), store.index_entries());
+    let usage = store.usage();
+    let (indexed_keys, indexed_versions) = store.index_entries();
     findings.exactly("keys in the key index", indexed_keys, keys);
     findings.exactly("versions in the key index", indexed_versions, versions.len());
     findings.exactly("the number of versions", store.version_count() as usize, versions.len());
@@ -91,7 +93,8 @@ pub(super) fn check_files(
     state.store.each_value(|value| *referenced.entry(value.segment).or_default() += u64::from(value.len));
     let mut segments = BTreeSet::new();
     for segment in inspector.shared().values().log().segments() {
-        let (number, due) = (segment.segment, referenced.remove(&segment.segment).unwrap_or(0));
+        let number = segment.segment;
+        let due = referenced.remove(&segment.segment).unwrap_or(0);
         findings.exactly(format_args!("live bytes of segment {number:x}"), segment.live_bytes, due);
         findings.exactly(format_args!("the unused segment {number:x}"), u8::from(probe.is_overdue(number)), 0);
         segments.insert(number);
@@ -99,7 +102,8 @@ pub(super) fn check_files(
     for (number, bytes) in referenced {
         findings.add(format_args!("value bytes in the freed segment {number:x}"), bytes, 0);
     }
-    let (mut start_records, mut others) = (0, BTreeMap::<&str, usize>::new());
+    let mut start_records = 0;
+    let mut others = BTreeMap::<&str, usize>::new();
     for (path, _) in files {
         let number = |prefix, suffix| u64::from_str_radix(path.strip_prefix(prefix)?.strip_suffix(suffix)?, 16).ok();
         if number("started-", "").is_some_and(|id| !started::is_applied(state.cluster(), id)) {
@@ -152,7 +156,8 @@ pub(super) fn check_garbage(
     inspector: &Inspector,
     state: &State,
 ) {
-    let (limits, log) = (&machine.config.limits, inspector.shared().values().log());
+    let limits = &machine.config.limits;
+    let log = inspector.shared().values().log();
     // The collector skips a segment that it could not read, and a long interval postpones it beyond the end of the run.
     if Limits::DEFAULT.collect_look < limits.collect_look || machine.observer.corruption().is_some() {
         return;

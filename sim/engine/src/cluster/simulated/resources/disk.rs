@@ -24,7 +24,8 @@ pub async fn compare_with_disk(machine: &Machine<SimHost>, copy: SimDisk) -> Res
     let memory = evenkeel::state::State::clone(&inspector.shared().state());
     let standing = inspector.standing();
     let directory = Directory::read(copy.mount()).await?;
-    let (last, applied) = (directory.last().await?.index.0, memory.store.applied().0);
+    let last = directory.last().await?.index.0;
+    let applied = memory.store.applied().0;
     if last < applied {
         return Err(format!("the WAL ends at i{last}, but the member has applied i{applied}"));
     }
@@ -43,7 +44,8 @@ pub async fn compare_with_disk(machine: &Machine<SimHost>, copy: SimDisk) -> Res
         return Err(report.problems.join("; "));
     }
     // The replay skips the configuration entries.
-    let (mut stored, logged) = (directory.replay().await?, directory.cluster());
+    let mut stored = directory.replay().await?;
+    let logged = directory.cluster();
     stored.change_cluster(|cluster| (cluster.configuration, cluster.removed) = (logged.configuration, logged.removed));
     let [ours, theirs] = [&stored, &memory].map(|state| {
         // The hash that a compaction records covers the configuration at that time.

@@ -122,7 +122,8 @@ fn check_raft(page: &mut Page<'_>, machine: &Machine<SimHost>, inspector: &Inspe
 
 fn check_store(page: &mut Page<'_>, inspector: &Inspector) {
     let state = inspector.shared().state();
-    let (store, usage) = (&state.store, state.store.usage());
+    let store = &state.store;
+    let usage = state.store.usage();
     page.exactly("etcd_debugging_mvcc_current_revision", store.revision().0 as u64);
     page.exactly("etcd_debugging_mvcc_keys_total", store.key_count());
     if let Ok(compacted @ 1..) = u64::try_from(store.compacted().0) {
@@ -136,14 +137,16 @@ fn check_store(page: &mut Page<'_>, inspector: &Inspector) {
         "evenkeel_wal_disk_bytes",
         inspector.shared().values().log().segments().iter().map(|it| it.live_bytes).sum(),
     );
-    let (items, keys) = (usage.versions + store.lease_count() as u64, store.index_entries().0 as u64);
+    let items = usage.versions + store.lease_count() as u64;
+    let keys = store.index_entries().0 as u64;
     let longest_key = store.versions().map(|row| row.key.len() as u64).max().unwrap_or(0);
     let most = items.max(keys) * ITEM_BYTES.1 + keys * longest_key;
     page.within(r#"evenkeel_memory_bytes{part="index""#, items * ITEM_BYTES.0, most);
 }
 
 fn check_limits(page: &mut Page<'_>, machine: &Machine<SimHost>) {
-    let (config, capacity) = (&machine.config, machine.config.capacity);
+    let config = &machine.config;
+    let capacity = machine.config.capacity;
     let limits = [
         ("apply_backlog", config.limits.apply_backlog),
         ("bytes_in_flight", capacity.bytes_in_flight),

@@ -45,7 +45,8 @@ impl Sidecar {
     async fn serve(self, member: tokio::io::DuplexStream, url: String) -> io::Result<()> {
         let (mut from_peer, to_peer) = tokio::io::split(self.network.connect(&url).await?);
         let (mut from_member, to_member) = tokio::io::split(member);
-        let ((for_peer, peer_frames), (for_member, member_frames)) = (unbounded_channel(), unbounded_channel());
+        let (for_peer, peer_frames) = unbounded_channel();
+        let (for_member, member_frames) = unbounded_channel();
         let requests = async {
             let mut preface = vec![0; PREFACE_BYTES];
             from_member.read_exact(&mut preface).await?;
@@ -102,7 +103,8 @@ fn pass_on(mut frame: Vec<u8>, onward: &Frames, back: &Frames) {
 
 /// With a clock, this fails if no byte arrives for [`LOST_AFTER`].
 async fn read_frame(from: &mut (impl AsyncRead + Unpin), clock: Option<&dyn Clock>) -> io::Result<Vec<u8>> {
-    let (mut frame, mut filled) = (vec![0; HEAD_BYTES], 0);
+    let mut frame = vec![0; HEAD_BYTES];
+    let mut filled = 0;
     while filled < frame.len() {
         filled += tokio::select! {
             biased;

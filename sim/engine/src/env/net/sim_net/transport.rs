@@ -45,7 +45,8 @@ impl SimNet {
             false => socket.clone(),
         };
         let transport = PeerTransport::new(config, connector, clock);
-        let (mut port, accept) = (self.0.streams.listen(id, &config.listen_peer_urls[0]), accept_peer(&transport));
+        let mut port = self.0.streams.listen(id, &config.listen_peer_urls[0]);
+        let accept = accept_peer(&transport);
         node.spawn(async move {
             while let Some(connection) = port.recv().await {
                 tokio::spawn(accept(connection));
@@ -57,7 +58,9 @@ impl SimNet {
 
 impl Connector for Socket {
     fn connect(&self, url: &str) -> BoxFuture<'static, io::Result<Box<dyn Duplex>>> {
-        let (net, id, life) = (self.net.clone(), self.id, self.life);
+        let net = self.net.clone();
+        let id = self.id;
+        let life = self.life;
         let attempt = net.streams.peer_connector(id).connect(url);
         Box::pin(async move {
             let result = tokio::select! {

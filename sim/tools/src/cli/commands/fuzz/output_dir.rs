@@ -31,7 +31,8 @@ pub fn ready(dir: &Path) -> Result<OutputDir, Error> {
     let failed = |error: io::Error| Error::Usage(format!("cannot write to {}: {error}", dir.display()));
     fs::create_dir_all(dir).map_err(failed)?;
     let lock = locked(dir)?;
-    let (results, failures) = (dir.join(RESULTS), dir.join(FAILURES));
+    let results = dir.join(RESULTS);
+    let failures = dir.join(FAILURES);
     let held = fs::metadata(&results).map_or(0, |file| file.len());
     if 0 < held || (failures.is_dir() && 0 < count(&failures).map_err(failed)?) {
         let earlier = earlier(dir)?;

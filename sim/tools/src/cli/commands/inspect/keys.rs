@@ -115,7 +115,8 @@ mod tests {
     #[test]
     fn a_member_that_lags_or_has_compacted_less_has_not_diverged() {
         let full = state(5, 0, &[("a", 2, 1), ("a", 4, 2), ("b", 3, 1), ("b", 5, 0)]);
-        let (lag, diverged) = (Difference::Lag, Difference::Diverged);
+        let lag = Difference::Lag;
+        let diverged = Difference::Diverged;
         for (other, expected) in [
             (full.clone(), vec![]),
             (state(5, 5, &[("a", 4, 2)]), vec![]),

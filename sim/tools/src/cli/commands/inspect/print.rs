@@ -63,7 +63,8 @@ impl Printer<'_> {
         if rows.is_empty() {
             return writeln!(self.out, "\n{title}: none");
         }
-        let (mut table, omitted) = (Table::new(headings), rows.len().saturating_sub(self.limit));
+        let mut table = Table::new(headings);
+        let omitted = rows.len().saturating_sub(self.limit);
         rows.into_iter().take(self.limit).for_each(|row| table.row(row));
         writeln!(self.out, "\n{title}")?;
         table.render().lines().try_for_each(|line| writeln!(self.out, "  {line}"))?;
@@ -171,7 +172,8 @@ fn listing(printer: &mut Printer<'_>, prefix: &str, number: u64, state: &State) 
 }
 
 fn differences(printer: &mut Printer<'_>, inspection: &Inspection, prefix: &str) -> io::Result<()> {
-    let (states, mut rows) = (inspection.states(), Vec::new());
+    let states = inspection.states();
+    let mut rows = Vec::new();
     for (difference, key) in keys::differing_keys(&states, prefix.as_bytes()) {
         let described = |it: &Version| {
             let lease = if it.lease == 0 { String::new() } else { format!(" lease {:x}", it.lease) };
@@ -211,7 +213,8 @@ fn log(printer: &mut Printer<'_>, Inspection { log, .. }: &Inspection) -> io::Re
         _ => writeln!(printer.out, "\nLog, without its first {omitted} lines; see --limit")?,
     }
     log[omitted..].iter().try_for_each(|line| {
-        let (at, text) = (moment(Duration::from_nanos(line.at_ns)), line.text("text").replace(char::is_control, " "));
+        let at = moment(Duration::from_nanos(line.at_ns));
+        let text = line.text("text").replace(char::is_control, " ");
         writeln!(printer.out, "{at} {} {:<5} {text}", line.text("machine"), line.text("level"))
     })
 }
@@ -219,7 +222,8 @@ fn log(printer: &mut Printer<'_>, Inspection { log, .. }: &Inspection) -> io::Re
 /// Keys and values are escaped as in the tables. `--limit` does not apply.
 pub fn json(inspection: &Inspection, args: &InspectArgs, out: &mut dyn Write) -> io::Result<()> {
     let Inspection { moment, members, faults, log, report } = inspection;
-    let (prefix, states) = (args.prefix.as_deref().unwrap_or_default(), inspection.states());
+    let prefix = args.prefix.as_deref().unwrap_or_default();
+    let states = inspection.states();
     let key = |it: &Version| {
         json!({
             "key": escaped(&it.key), "create_revision": it.create_revision, "mod_revision": it.mod_revision,

@@ -41,7 +41,8 @@ pub fn gate(
         return Err(Error::Usage(format!("`{}` has no recorded seed; run it without --gate", info.name)));
     }
     let chosen = if only.is_empty() { CATALOG.iter().filter(is_checked).collect() } else { only.to_vec() };
-    let (mut holds, mut progress) = (true, Progress::new("checking mutants", chosen.len() as u64));
+    let mut holds = true;
+    let mut progress = Progress::new("checking mutants", chosen.len() as u64);
     let mut line = |info: &MutantInfo, must: &str, good: bool, by: &str, runs: u64, spent: Duration| {
         holds &= good;
         progress.step(!good);
@@ -91,7 +92,10 @@ fn count(
     source: Source<'_>,
     world: &World,
 ) -> (u64, u64, Duration, String) {
-    let (mut hits, mut done, mut spent, mut by) = (0, 0, Duration::ZERO, String::new());
+    let mut hits = 0;
+    let mut done = 0;
+    let mut spent = Duration::ZERO;
+    let mut by = String::new();
     run_seeds((Some(info), CheckerMode::White), 0..runs, parallel, source, world, |report| {
         done += 1;
         spent += Duration::from_nanos(report.cpu_ns);

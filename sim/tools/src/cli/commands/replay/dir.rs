@@ -38,8 +38,10 @@ pub fn replay(directory: &Path, parallel: usize, world: &World, out: &mut dyn Wr
     if paths.is_empty() {
         return Err(Error::Usage(format!("{} contains no repro files", directory.display())));
     }
-    let (mut kept, mut attempts) = (Vec::new(), Vec::new());
-    let (mut unread, mut scenarios) = (Vec::new(), 0);
+    let mut kept = Vec::new();
+    let mut attempts = Vec::new();
+    let mut unread = Vec::new();
+    let mut scenarios = 0;
     for path in paths {
         let name = path.display().to_string();
         let (repro, attempt, without) = match read(&name, world) {

@@ -63,7 +63,8 @@ fn op(request: pb::request_op::Request) -> Vec<pb::RequestOp> {
 impl Member {
     pub async fn start(size: usize, mutants: Mutants) -> Member {
         let bench = Bench::start_on(counting, |config| configure(config, mutants)).await;
-        let (client, watcher) = (bench.connect(WIDE), bench.connect(WIDE));
+        let client = bench.connect(WIDE);
+        let watcher = bench.connect(WIDE);
         Member { bench, size, client, watcher, idle: Vec::new(), token: None }
     }
 
@@ -95,7 +96,8 @@ impl Member {
 
     /// Makes a call that waits for background work, and lets the member's clock run meanwhile.
     async fn long_call(&mut self, name: &str, request: impl Message) {
-        let (stream, has_ended) = (self.client.ask(name, || request), std::cell::Cell::new(false));
+        let stream = self.client.ask(name, || request);
+        let has_ended = std::cell::Cell::new(false);
         let waiting = async { has_ended.set(self.client.end(stream).await.has_message()) };
         futures_util::future::join(waiting, Member::pass_time_until(&self.bench, || has_ended.get())).await;
     }
@@ -217,7 +219,8 @@ impl Member {
     pub async fn roles(&mut self) {
         self.size /= 5;
         self.keys_of_one_lease().await;
-        let (name, size) = (|number| format!("role{number}"), self.size);
+        let name = |number| format!("role{number}");
+        let size = self.size;
         for user in ["root", "user"] {
             let add =
                 pb::AuthUserAddRequest { name: user.into(), password: "a long password".into(), ..Default::default() };
@@ -304,12 +307,14 @@ impl Member {
     }
 
     pub async fn list_by_value(&mut self) {
-        let (sort_target, sort_order) = (SortTarget::Value.into(), SortOrder::Ascend.into());
+        let sort_target = SortTarget::Value.into();
+        let sort_order = SortOrder::Ascend.into();
         self.call("KV/Range", pb::RangeRequest { sort_target, sort_order, ..list(self.size) }).await;
     }
 
     pub async fn last_modified_key(&mut self) {
-        let (sort_target, sort_order) = (SortTarget::Mod.into(), SortOrder::Descend.into());
+        let sort_target = SortTarget::Mod.into();
+        let sort_order = SortOrder::Descend.into();
         self.call("KV/Range", pb::RangeRequest { sort_target, sort_order, limit: 1, ..list(self.size) }).await;
     }
 

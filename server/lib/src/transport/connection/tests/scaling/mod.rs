@@ -188,7 +188,8 @@ fn measure(cases: &[Case], size: usize, mutants: Mutants) -> Vec<Cost> {
 fn no_cost_grows_faster_than_its_input_and_result() {
     // The steps are counted for the whole process, so no other test may run in it.
     if std::env::var_os(ALONE).is_none() {
-        let (program, test) = (std::env::current_exe().unwrap(), std::thread::current());
+        let program = std::env::current_exe().unwrap();
+        let test = std::thread::current();
         let arguments = ["--exact", test.name().unwrap(), "--nocapture"];
         let output = std::process::Command::new(program).args(arguments).env(ALONE, "1").output().unwrap();
         let text = [output.stdout, output.stderr].map(|text| String::from_utf8(text).unwrap()).concat();
