@@ -226,6 +226,11 @@ impl Record {
         Relation::of(self.id(), other.id()).is_compatible()
     }
 
+    /// Whether a recovery from this record would stop members with the `other` one, even if the two refuse each other.
+    pub fn shares_history_with(&self, other: &Record) -> bool {
+        Relation::of(self.id(), other.id()).is_one_history()
+    }
+
     /// Whether the member `own` with this record may work with a peer. A founder without its nonce has another directory now.
     pub fn matches(&self, own: u64, (peer, theirs): (u64, &IncarnationId)) -> bool {
         let has_forgotten = |member, id: &IncarnationId, other| id.nonces.is_empty() && has_nonce(other, member);

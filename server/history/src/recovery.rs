@@ -72,7 +72,7 @@ impl Force<'_> {
             if answer.is_in_use && theirs.as_ref().is_some_and(|theirs| theirs.supersedes(self.record)) {
                 return refuse(ForceObjection::RecoveredAt(url.clone()));
             }
-            let is_ours = theirs.map_or(self.has_peers, |it| it.agrees_with(self.record) || self.record.is_unknown());
+            let is_ours = theirs.map_or(self.has_peers, |theirs| self.concerns(&theirs));
             if !answer.error.is_empty() || !is_ours {
                 continue;
             }
@@ -100,6 +100,16 @@ impl Force<'_> {
             Some(url) => refuse(ForceObjection::NewerDataAt(url.clone())),
             None => Ok(Verdict::Start),
         }
+    }
+
+    /// Whether a peer with this incarnation may belong to the cluster that the member leaves.
+    fn concerns(&self, theirs: &Record) -> bool {
+        if self.record.is_unknown() || self.record.agrees_with(theirs) {
+            return true;
+        }
+        let shares_history = self.record.shares_history_with(theirs);
+        mutant!(self.mutants, ForceIgnoresRefusingPeers, when shares_history => return false);
+        shares_history
     }
 
     fn is_quorum(&self, members: &BTreeSet<u64>) -> bool {

@@ -677,6 +677,9 @@ after_known_bugs! {
         "a repeated Lock call of the holder writes its key again";
     ProxyClientsShareQuota = 272, "proxy-clients-share-quota", Own,
         "all clients of the gRPC proxy share one quota of memory, and the same connections to the members";
+    ForceIgnoresRefusingPeers = 273, "force-ignores-refusing-peers", Own,
+        "--force-new-cluster is accepted beside a working quorum that knows another directory of a founder",
+        model("wipes", "false stop");
     BenignSmallBatches = 54, "benign-small-batches", Benign,
         "a group commit omits the one pending write that is queued behind it";
     BenignExtraHeartbeat = 55, "benign-extra-heartbeat", Benign,

@@ -67,7 +67,7 @@ pub struct Scope {
     pub beginning: Beginning,
     /// The most actions of the operator.
     pub operations: usize,
-    /// The operator only restores members of the whole cluster, or wipes their directories.
+    /// The operator only restores members of the whole cluster, or wipes their directories. Without a file, it also forces them.
     pub only_restores: bool,
     /// The rules that all members lack.
     pub mutants: Mutants,

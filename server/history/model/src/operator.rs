@@ -67,7 +67,9 @@ impl Operation {
         let is_in_scope = |operation: &Operation| {
             let is_restore =
                 matches!(operation, Operation::Restore(_, Layout::Cluster, _) | Operation::Wipe(..MEMBERS, _));
-            is_restore || !scope.only_restores
+            // Without a snapshot file, only a forced start is a recovery.
+            let is_force = matches!(operation, Operation::Restart(_, Mode::Force)) && world.saved.is_empty();
+            is_restore || is_force || !scope.only_restores
         };
         machines.flat_map(|machine| Operation::on(machine, world)).filter(is_in_scope).collect()
     }

@@ -94,7 +94,7 @@ pub fn check_stop(world: &World, machine: usize, peer: usize) -> Checked {
     let is_bootstrap = |history: &[Entry]| matches!(history, [Entry::Written { .. }]);
     let is_second_bootstrap = is_bootstrap(history(&own.log))
         && sources().any(|source| is_bootstrap(source) && source != history(&own.log))
-        && world.done.iter().any(|it| matches!(it, Operation::Wipe(..MEMBERS, _)));
+        && has_wiped_founder(world);
     let is_right = has_nothing || is_second_bootstrap || world.machine(machine).is_older || is_recovery;
     require(is_right, || format!("false stop: m{machine} stops for m{peer}, which is no recovery from its cluster"))
 }
@@ -153,6 +153,9 @@ pub fn check_settled(world: &World) -> Checked {
         let is_removed = theirs.removed.contains(&own.ids.member) && theirs.log.starts_with(&own.replica.log);
         let is_told =
             own.replica.machines().has(peer) && !own.replica.log.is_empty() && !world.machine(machine).is_older;
+        // If the two know different directories of a founder, the lost one may have committed entries with this member alone.
+        let may_be_only_copy = has_wiped_founder(world) && !world.admits(peer, own);
+        let is_told = is_told && !may_be_only_copy;
         require(!(is_removed && is_told && is_same_history(&own.replica.log, &theirs.log)), || {
             format!("no advice: m{machine} keeps running although m{peer} has removed it")
         })?;
@@ -161,6 +164,10 @@ pub fn check_settled(world: &World) -> Checked {
     require(expected.iter().all(|machine| serving.has(machine) && world.colleagues(machine).has(0)), || {
         format!("false refusal: {expected:?} must serve together, but only {serving:?} serve")
     })
+}
+
+fn has_wiped_founder(world: &World) -> bool {
+    world.beginning == Beginning::Empty && world.done.iter().any(|it| matches!(it, Operation::Wipe(..MEMBERS, _)))
 }
 
 /// The machines that must serve in one cluster, if the operator has followed a safe procedure.

@@ -149,7 +149,8 @@ impl World {
         let first = Set::ALL.filter(|it| flags.has(it) || record.source_peer_urls().contains(&name(it)));
         let is_listed =
             |it| first.iter().any(|peer| reached.has(peer) && self.directory(peer).replica.machines().has(it));
-        let answers = self.ask_all(Set::ALL.filter(|it| first.has(it) || is_listed(it)), reached, anybody);
+        let asked = Set::ALL.filter(|it| first.has(it) || is_listed(it));
+        let answers = self.ask_all(asked, reached, anybody);
         let is_called = recovery::must_listen(&record, replica.members.len() == 1, &answers)
             && reached.iter().any(|peer| self.directory(peer).replica.machines().has(machine));
         let source = || recovery::source(&record, &urls(machine), &answers, is_called, self.mutants(machine));
@@ -159,7 +160,10 @@ impl World {
             Some(Source::HasMovedOn) | None => record,
         };
         if is_checked {
-            properties::check_recovery_begins(self, machine, reached)?;
+            // A member at a URL that nobody lists can only call. That shows nothing if another peer may be the caller.
+            let is_old = |it| asked.has(it) && replica.descends_from(&self.directory(it).replica);
+            let hears_callers = replica.members.len() == 1 && !reached.iter().any(is_old);
+            properties::check_recovery_begins(self, machine, reached.filter(|it| asked.has(it) || hears_callers))?;
         }
         let record = record.with_founder(ids.member, self.random(machine));
         self.change_directory(machine, |it| it.record = record);
