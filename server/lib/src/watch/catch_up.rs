@@ -3,7 +3,7 @@
 //!
 //! The key index is ordered by key, but watchers need events by revision, so a scan costs the same for one batch as for many.
 //! A stream therefore keeps a *slice* of events for its next batches, for one of its watchers at a time, and shares it with
-//! streams that need the same events ([`super::slices`]). The more slices exist, the smaller new ones are; without free memory, a stream
+//! streams that need the same events (`slices`). The more slices exist, the smaller new ones are; without free memory, a stream
 //! scans once for each batch. An index by revision would make each scan cheap, but would take memory for every stored version.
 //!
 //! Memory is reserved before a scan begins. A revision is never split, so a scan may find more events than were reserved for.

@@ -1,4 +1,4 @@
-//! The Top service, which reports the [health](status) of a member, what fills its store and who causes its load.
+//! The Top service, which reports the health of a member, what fills its store and who causes its load.
 //!
 //! `stored` scans the key index, `traffic` counts operations, and `metrics` exports both for a few prefixes. All of them
 //! sum into the bounded tables of [`table`]. Nothing here is replicated, so a member reports only its own clients.
