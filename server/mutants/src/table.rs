@@ -680,6 +680,8 @@ after_known_bugs! {
     ForceIgnoresRefusingPeers = 273, "force-ignores-refusing-peers", Own,
         "--force-new-cluster is accepted beside a working quorum that knows another directory of a founder",
         model("wipes", "false stop");
+    LostHashStopsMember = 274, "lost-hash-stops-member", Own,
+        "a healthy member stops serving beside a corrupt one, because the response of the third was lost once";
     BenignSmallBatches = 54, "benign-small-batches", Benign,
         "a group commit omits the one pending write that is queued behind it";
     BenignExtraHeartbeat = 55, "benign-extra-heartbeat", Benign,

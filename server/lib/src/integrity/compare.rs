@@ -76,10 +76,26 @@ impl Integrity {
                 }
             };
             let newest = self.shared.view().compacted();
-            let verdict = self.judge(check, &self.poll(|_| false).await).await;
+            let verdict = self.judge(check, &self.poll_while_serving().await).await;
             if verdict == Verdict::Agreed && std::mem::replace(&mut compacted, newest) != newest {
                 tracing::info!(compact_revision = newest.0, "finished compaction hash check");
             }
+        }
+    }
+
+    /// Asks all other members. A dispute stops this member from serving, and one lost response can cause it, so the
+    /// others then get one more election timeout to form a majority.
+    async fn poll_while_serving(&self) -> Poll {
+        let first = self.poll(|_| false).await;
+        if first.verdict() != Verdict::Disputed {
+            return first;
+        }
+        mutant!(self.context.config.mutants, LostHashStopsMember => return first);
+        let has_majority = |poll: &Poll| matches!(poll.verdict(), Verdict::Agreed | Verdict::Outvoted);
+        tokio::select! {
+            biased;
+            second = self.poll(has_majority) => if has_majority(&second) { second } else { first },
+            () = self.context.timer(self.context.config.election_timeout) => first,
         }
     }
 
