@@ -74,14 +74,18 @@ pub async fn excuse(facts: &impl Facts, unserved: MemberId, quorum: &[u64], othe
         return is_misled.then_some(Cause::DegradedMember);
     }
     let has_just_led = |member: &u64| facts.stepped_down(*member).is_some_and(|at| facts.now() < at + ROUND_MAX);
-    let leader = leader.or(others.iter().copied().find(has_just_led))?;
-    if hinders(leader) {
-        let commits = facts.commits(leader).await;
-        if let Some(cause) = excuse_for_staying(facts, leader, quorum, commits) {
-            return Some(cause);
+    for leader in leader.into_iter().chain(others.iter().copied().find(has_just_led)) {
+        if hinders(leader) {
+            let commits = facts.commits(leader).await;
+            if let Some(cause) = excuse_for_staying(facts, leader, quorum, commits) {
+                return Some(cause);
+            }
+        }
+        if facts.round_on_clock_of(leader).await < EXPIRY_MAX {
+            return Some(Cause::ClockDrift);
         }
     }
-    (facts.round_on_clock_of(leader).await < EXPIRY_MAX).then_some(Cause::ClockDrift)
+    None
 }
 
 /// Returns why a leader with faulty links may stay. An operator's choice counts only for one that `commits`.

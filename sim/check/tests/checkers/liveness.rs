@@ -197,13 +197,17 @@ fn a_slow_clock_excuses_only_if_a_lease_cannot_expire_on_the_clock_of_a_faulty_l
 
 #[test]
 fn a_former_leader_keeps_its_excuses_for_one_round_and_gains_none() {
-    for leader in [None, Some(4)] {
+    for leader in [None, Some(2), Some(4)] {
         let former = Cluster { leader, stepped_down: Some((1, 19_999)), selective: Some([1, 3]), ..DEGRADED };
         assert_eq!(excuse(N3, former), Some(Cause::SelectiveLoss));
         assert_eq!(excuse(N3, Cluster { stepped_down: Some((1, 20_000)), ..former }), None);
         assert_eq!(excuse(N3, Cluster { stepped_down: Some((2, 0)), ..former }), None);
-        assert_eq!(excuse(N3, Cluster { leader: Some(2), ..former }), None);
         assert_eq!(excuse(N3, Cluster { selective: None, ..former }), None);
+
+        let slow = Cluster { selective: None, slow_clock: Some((1, 7_999)), ..former };
+        assert_eq!(excuse(N3, slow), Some(Cause::ClockDrift));
+        assert_eq!(excuse(N3, Cluster { stepped_down: Some((1, 20_000)), ..slow }), None);
+        assert_eq!(excuse(N3, Cluster { slow_clock: Some((1, 8_000)), ..slow }), None);
     }
 }
 
