@@ -32,6 +32,20 @@ fn holds(scenario: &str) {
     assert_eq!(code, 0, "{scenario}\n{text}");
 }
 
+#[test]
+fn a_learner_may_refuse_the_calls_of_a_slow_reader() {
+    holds(
+        r#"
+cluster = { nodes = 1, limits = { bytes_in_flight = 8388608 } }
+run = { for = "4s" }
+step = [
+    { at = "50ms", do = "member", change = "add-learner", start = true, wait = "none" },
+    { at = "1s", do = "misbehave", node = "n2", how = "unread" },
+]
+"#,
+    );
+}
+
 /// Groups of clients with an `on` each, and a member that leaves the lead on the way.
 #[test]
 fn clients_talk_to_whom_they_are_meant_to() {

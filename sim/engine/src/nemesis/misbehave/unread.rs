@@ -18,9 +18,10 @@ const CALLS_MAX: u64 = 3;
 const OPEN_WINDOW: u32 = 1 << 30;
 /// The size of the SHA-256 hash that follows a backup's file.
 const BACKUP_HASH_BYTES: u64 = 32;
-/// The gRPC codes `OK`, `DeadlineExceeded`, `Unimplemented` and `Unavailable`.
+/// The gRPC codes `OK`, `DeadlineExceeded`, `FailedPrecondition`, `Unimplemented` and `Unavailable`.
 const OK: &str = "0";
 const DEADLINE_EXCEEDED: &str = "4";
+const FAILED_PRECONDITION: &str = "9";
 const UNIMPLEMENTED: &str = "12";
 const UNAVAILABLE: &str = "14";
 
@@ -76,7 +77,7 @@ impl Kind {
     }
 
     /// Checks a call that has ended with this status after these bytes.
-    fn check(self, status: &str, mut body: &[u8], may_abort: bool) -> Result<(), &'static str> {
+    fn check(self, status: &str, mut body: &[u8], may_abort: bool, is_learner: bool) -> Result<(), &'static str> {
         // These count the bytes of a backup, and otherwise keys.
         let mut received = 0;
         let mut announced = None;
@@ -102,6 +103,7 @@ impl Kind {
             DEADLINE_EXCEEDED if self == Kind::RangeWithDeadline => Ok(()),
             // A cluster below version 3.7 refuses this call before it begins.
             UNIMPLEMENTED if self == Kind::RangeStream && announced.is_none() => Ok(()),
+            FAILED_PRECONDITION if is_learner && announced.is_none() => Ok(()),
             UNAVAILABLE if may_abort => Ok(()),
             _ => Err("which has no cause"),
         }
@@ -175,7 +177,9 @@ impl SlowReader {
                     let is_aborted = self.peer.says(RequestError::NoMemoryForResponse.text());
                     aborted.extend(is_aborted.then_some(frame.stream));
                     let may_abort = may_abort || !is_aborted;
-                    kind.check(status, body, may_abort).err().map(|why| format!("the status {status}, {why}"))
+                    let is_learner = self.peer.says(RequestError::NotSupportedForLearner.text());
+                    let checked = kind.check(status, body, may_abort, is_learner);
+                    checked.err().map(|why| format!("the status {status}, {why}"))
                 }
                 // A client resumes a watch only after the first code, and repeats a request after the second.
                 RST_STREAM => match (number(&frame.payload), *kind) {
