@@ -682,6 +682,10 @@ after_known_bugs! {
         model("wipes", "false stop");
     LostHashStopsMember = 274, "lost-hash-stops-member", Own,
         "a healthy member stops serving beside a corrupt one, because the response of the third was lost once";
+    BriefRouteCounts = 275, "brief-route-counts", Own,
+        "leadership returns to a member with a lossy link, which it has measured during a moment in which it was relayed";
+    SmallLossKeepsOutage = 276, "small-loss-keeps-outage", Own,
+        "a leader that cannot serve a follower stays, because the other clients would wait slightly longer under a successor";
     BenignSmallBatches = 54, "benign-small-batches", Benign,
         "a group commit omits the one pending write that is queued behind it";
     BenignExtraHeartbeat = 55, "benign-extra-heartbeat", Benign,

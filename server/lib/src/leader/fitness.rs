@@ -5,7 +5,7 @@ use std::time::Duration;
 use evenkeel_proto::peer::Fitness;
 use evenkeel_proto::peer::ask::Question;
 use evenkeel_proto::peer::fitness::RoundTrip;
-use evenkeel_raft::NodeId;
+use evenkeel_raft::{NodeId, mutant};
 use futures_util::future::{join_all, select_ok};
 
 use crate::consensus::Consensus;
@@ -53,6 +53,12 @@ pub async fn measure(
     }
 }
 
+fn is_relayed(context: &Context, peer: u64) -> bool {
+    let is_relayed = context.links().is_some_and(|links| links.routes().contains_key(&NodeId(peer)));
+    mutant!(context.config.mutants, BriefRouteCounts, when is_relayed => return false);
+    is_relayed
+}
+
 async fn carries_large_requests(context: &Context, rpcs: &PeerRpcs, peer: u64) -> bool {
     let question = Question::Padding(vec![0; LARGE_BYTES].into());
     let ask = |()| Box::pin(rpcs.ask_within(context, NodeId(peer), question.clone(), delay_max(context)));
@@ -69,10 +75,16 @@ async fn mean_round_trip(context: &Context, rpcs: &PeerRpcs, peer: u64) -> Optio
     let (first, _) = select_ok([(); SERIES].map(|()| Box::pin(round_trip(delay_max(context))))).await.ok()?;
     let timeout = (LOST_FACTOR * first + context.config.heartbeat_interval).min(delay_max(context));
     let end = context.now() + (delay_max(context) / 2).saturating_sub(first);
+    let pause = delay_max(context) / 2 / REQUESTS_MAX as u32;
     let series = [(); SERIES].map(async |()| {
         let mut results = vec![first];
         while results.len() < REQUESTS_MAX && context.now() < end {
+            let next = context.now() + pause;
             results.push(round_trip(timeout).await.unwrap_or(context.request_timeout()));
+            // A route around a lossy link comes and goes, so a quick series could see only a good moment.
+            if is_relayed(context, peer) && context.now() < next {
+                context.timer(next.saturating_sub(context.now())).await;
+            }
         }
         results
     });

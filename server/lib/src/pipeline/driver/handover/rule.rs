@@ -77,7 +77,7 @@ impl View {
     }
 
     /// Whether `one` serves some voter's clients several times faster than `other`, which serves them badly, and makes no
-    /// others' clients wait much longer.
+    /// others' clients wait much longer. They may wait longer if `one` thereby ends an outage for the slowest.
     fn is_better(&self, one: &Service, other: &Service) -> bool {
         if one.condition != Condition::Sound || other.condition != Condition::Sound {
             return one.condition < other.condition.min(Condition::Unfit);
@@ -86,7 +86,9 @@ impl View {
         mutant!(self.mutants, SharedSlownessMovesLeader => return waits().any(|(_, old)| self.tolerated < old));
         let gains = waits().any(|(new, old)| self.tolerated < old && new < old / FACTOR);
         let loses = waits().any(|(new, old)| self.tolerated < new && old.saturating_mul(FACTOR) / 2 < new);
-        gains && !loses
+        let ends_outage = waits().last().is_some_and(|(new, old)| self.wait_max <= old && new < old / FACTOR);
+        mutant!(self.mutants, SmallLossKeepsOutage, when ends_outage && loses => let ends_outage = false);
+        gains && (!loses || ends_outage)
     }
 
     /// The longest wait under the current leader.

@@ -59,6 +59,18 @@ fn an_unserved_quorum_provides_the_successor() {
 }
 
 #[test]
+fn an_outage_of_one_follower_outweighs_a_small_loss_for_the_others() {
+    let view = |others, third| {
+        let mut view = cluster(5, |one, _| if one == 1 { 10 } else { others });
+        voter(&mut view, 1).links.insert(NodeId(3), third);
+        view
+    };
+    assert_eq!(successors(&view(150, NEVER)), [2, 4, 5]);
+    assert_eq!(successors(&view(150, ms(2_000))), [0; 0], "that follower is still served");
+    assert_eq!(successors(&view(700, NEVER)), [0; 0], "the others would wait too long");
+}
+
+#[test]
 fn a_link_is_as_slow_as_either_end_finds_it() {
     let mut view = cluster(3, |_, other| if other == 3 { 600 } else { 1 });
     voter(&mut view, 3).links.insert(NodeId(2), ms(1));
@@ -107,7 +119,7 @@ fn in_a_steady_network_leadership_moves_at_most_once() {
     let mut state = 1_u64;
     let mut draw = || {
         state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
-        [1, 1, 20, 70, 150, 300, 900][(state >> 33) as usize % 7]
+        [1, 1, 20, 70, 150, 300, 900, 4_000][(state >> 33) as usize % 8]
     };
     let mut moves = 0;
     for size in [3, 5].into_iter().cycle().take(20_000) {
