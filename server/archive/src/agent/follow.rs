@@ -75,6 +75,8 @@ impl Session<'_> {
         let sent = self.agent.time();
         let response = agent.members.read(&self.cursor()).await?;
         let received = agent.time();
+        // If the clock was set back meanwhile, the changes get its new time, and so must the end of the segment.
+        let sent = sent.min(received);
         let exact_until = self.progress().exact_until;
         let segment = Segment { start: start.position(), received, changes: response.changes, exact_until };
         let mut end =
