@@ -86,7 +86,7 @@ impl View {
         mutant!(self.mutants, SharedSlownessMovesLeader => return waits().any(|(_, old)| self.tolerated < old));
         let gains = waits().any(|(new, old)| self.tolerated < old && new < old / FACTOR);
         let loses = waits().any(|(new, old)| self.tolerated < new && old.saturating_mul(FACTOR) / 2 < new);
-        let ends_outage = waits().last().is_some_and(|(new, old)| self.wait_max <= old && new < old / FACTOR);
+        let ends_outage = waits().next_back().is_some_and(|(new, old)| self.wait_max <= old && new < old / FACTOR);
         mutant!(self.mutants, SmallLossKeepsOutage, when ends_outage && loses => let ends_outage = false);
         gains && (!loses || ends_outage)
     }
