@@ -45,6 +45,8 @@ pub async fn rolled_back_quorum(side: &SideCluster<'_>) -> Result<(), String> {
     cluster.disk(rolled_back).copy();
     let acknowledged = copied + writes(side);
     cluster.write(survivor, copied..acknowledged).await?;
+    // The observer recognizes the rollback by the entries that the member has applied.
+    cluster.require_keys(rolled_back, acknowledged).await?;
 
     let partition = cluster.isolate(survivor);
     cluster.power_off(rolled_back);
