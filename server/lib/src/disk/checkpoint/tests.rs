@@ -115,8 +115,11 @@ async fn a_delta_has_the_size_of_its_changes_and_a_corrupt_one_ends_the_chain() 
     // After a start of an earlier release, only a corrupt WAL shows that the history is still the same.
     disk.remove("checkpoint/deltas.tmp").await.unwrap();
     assert_eq!(load().await.start.index, Index(70_000));
-    let mutated = newest(disk, IDENTITY, Mutants::NONE.with(evenkeel_raft::Mutant::StaleDeltasUsed)).await;
-    assert_eq!(mutated.unwrap().unwrap().start.index, Index(70_100));
+    #[cfg(feature = "mutants")]
+    {
+        let mutated = newest(disk, IDENTITY, Mutants::NONE.with(evenkeel_raft::Mutant::StaleDeltasUsed)).await;
+        assert_eq!(mutated.unwrap().unwrap().start.index, Index(70_100));
+    }
     disk.remove(&format!("wal/{:016x}.seg", found.start.segment)).await.unwrap();
     assert_eq!(load().await.start.index, Index(70_100));
 

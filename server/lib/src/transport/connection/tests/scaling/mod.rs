@@ -8,7 +8,7 @@ mod member;
 
 use std::sync::atomic::Ordering;
 
-use evenkeel_raft::mutant::{Mutant, Mutants};
+use evenkeel_raft::mutant::Mutants;
 use evenkeel_types::thresholds::steps;
 use futures_util::future::LocalBoxFuture;
 
@@ -198,8 +198,11 @@ fn no_cost_grows_faster_than_its_input_and_result() {
     }
     let found = too_fast(CASES, Mutants::NONE);
     assert!(found.is_empty(), "{found:#?}");
-    let restart = groups(CASES).find(|group| group[0].name == "large_versions: restart").unwrap();
-    assert_eq!(too_fast(restart, Mutants::NONE.with(Mutant::StartLoadsAllEntries)).len(), 1);
+    #[cfg(feature = "mutants")]
+    {
+        let restart = groups(CASES).find(|group| group[0].name == "large_versions: restart").unwrap();
+        assert_eq!(too_fast(restart, Mutants::NONE.with(evenkeel_raft::Mutant::StartLoadsAllEntries)).len(), 1);
+    }
 }
 
 /// Prints the costs, and describes those that grow faster than they may.
