@@ -146,7 +146,7 @@ fn messages_arrive_in_order_with_their_latency_and_not_at_dead_processes() {
         let receiver = net.plug(n2);
         let (inbox, mut mail) = evenkeel::env::queue::queue(evenkeel::env::queue::Limits { items: 8, bytes: 1 << 20 });
         receiver.start(n2, 1, inbox);
-        sender.send(n2, MessageKind::Append, Bytes::from_static(b"to a stranger"));
+        sender.send(n2, MessageKind::Append, Bytes::from_static(b"to a non-member"));
         sender.set_peers(vec![Peer { id: n2, urls: Vec::new() }]);
         let time = SimTime::current();
         let mut last = Duration::ZERO;

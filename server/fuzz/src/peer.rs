@@ -14,7 +14,7 @@ use crate::{Verdict, parts};
 
 const OWN: Ids = Ids { cluster: 7, member: 1 };
 // A part whose kind is at most this value is an envelope from the member with that ID.
-const STRANGER: u32 = 5;
+const NON_MEMBER: u32 = 5;
 const TICKS: u32 = 6;
 const CAMPAIGN: u32 = 7;
 const READ: u32 = 8;
@@ -90,7 +90,7 @@ pub fn check(input: &[u8]) -> Verdict {
         let before = raft.hard_state();
         let committed = raft.committed();
         match kind {
-            ..=STRANGER => verdict = verdict.and(receive(&mut raft, NodeId(kind.into()), &body)),
+            ..=NON_MEMBER => verdict = verdict.and(receive(&mut raft, NodeId(kind.into()), &body)),
             TICKS => (0..=body.len().min(20)).for_each(|_| raft.step(Input::Tick)),
             CAMPAIGN => raft.step(Input::Campaign),
             READ => raft.step(Input::Read { context: ReadContext(number) }),

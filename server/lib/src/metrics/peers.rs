@@ -151,7 +151,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn strangers_without_end_share_one_series() {
+    fn any_number_of_non_members_share_one_series() {
         let metrics = Metrics::new();
         let peers = PeerMetrics::new();
         peers.register_metrics(&metrics);

@@ -347,7 +347,7 @@ mod tests {
     }
 
     #[test]
-    fn strangers_are_refused() {
+    fn non_members_are_refused() {
         let message = || Message { term: Term(1), body: Body::HeartbeatResponse { round: Round(1) } };
         let check = |sender: Ids, to: u64, from: u64, reason: &str| {
             let (_, bytes) = encode_raft(sender, &[], NodeId(to), message());

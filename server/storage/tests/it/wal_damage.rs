@@ -255,9 +255,9 @@ fn intact_batch_of_another_history_is_refused() {
     for n in 0..in_first_segment {
         let [own, other] = [1, 2].map(|salt| history(salt, n as u64 + 1));
         let (segment, begin, end) = own.batches[n];
-        let stranger = other.disk.bytes(&path(segment));
+        let foreign = other.disk.bytes(&path(segment));
         let range = begin as usize..end as usize;
-        own.disk.edit(&path(segment), |bytes| bytes[range.clone()].copy_from_slice(&stranger[range]));
+        own.disk.edit(&path(segment), |bytes| bytes[range.clone()].copy_from_slice(&foreign[range]));
         // It looks right in its place; what follows it does not.
         let text = expect_damaged(&own.disk, segment, end);
         assert_eq!(text.contains("its successor names"), n == in_first_segment - 1, "{text}");

@@ -177,8 +177,8 @@ fn names_must_be_allowed_and_members_must_come_from_where_they_say() {
     let peers = node.peer.clone();
     served(&clients, &of("b.example")).unwrap();
     refused(node, &clients, &of("c.example"), "none of the allowed names");
-    let stranger = ca.issue(|it| it.distinguished_name.push(DnType::CommonName, "stranger"));
-    refused(node, &peers, &ca.client(Some(&stranger), &TLS13), "none of the allowed names");
+    let unlisted = ca.issue(|it| it.distinguished_name.push(DnType::CommonName, "unlisted"));
+    refused(node, &peers, &ca.client(Some(&unlisted), &TLS13), "none of the allowed names");
     served(&peers, &of("localhost")).unwrap();
     refused(node, &peers, &of("127.0.0.9"), "does not match any of DNSNames");
     refused(node, &peers, &of("*.example.invalid"), "does not match any of DNSNames");

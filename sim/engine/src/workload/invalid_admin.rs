@@ -8,7 +8,7 @@ use super::client::Client;
 use crate::cluster::connection::Connection;
 
 /// An ID that no member has.
-pub(super) const STRANGER: u64 = 0xdead;
+pub(super) const NON_MEMBER: u64 = 0xdead;
 /// A name that no user or role has.
 pub(super) const NOBODY: &str = "nobody at all";
 /// One byte more than bcrypt can hash.
@@ -20,7 +20,7 @@ impl Client {
         const BAD_URLS: &str = "etcdserver: given member URLs are invalid";
         const NO_MEMBER: &str = "etcdserver: member not found";
         let urls = |url: &str| vec![url.to_owned()];
-        let update = |url| connection.member_update(pb::MemberUpdateRequest { id: STRANGER, peer_urls: urls(url) });
+        let update = |url| connection.member_update(pb::MemberUpdateRequest { id: NON_MEMBER, peer_urls: urls(url) });
         let validate = |version: &str| {
             connection
                 .downgrade(pb::DowngradeRequest { action: DowngradeAction::Validate as i32, version: version.into() })
@@ -36,7 +36,7 @@ impl Client {
             }
             1 => (BAD_URLS, update("http://no-port.example").await.map(drop)),
             2 => (NO_MEMBER, update("http://stranger.example:2380").await.map(drop)),
-            3 => (NO_MEMBER, connection.member_promote(pb::MemberPromoteRequest { id: STRANGER }).await.map(drop)),
+            3 => (NO_MEMBER, connection.member_promote(pb::MemberPromoteRequest { id: NON_MEMBER }).await.map(drop)),
             4 => ("etcdserver: wrong downgrade target version format", validate("old").await.map(drop)),
             5 => ("etcdserver: invalid downgrade target version", validate("3.1").await.map(drop)),
             6 => ("etcdserver: user name is empty", add_user("", "short".into()).await.map(drop)),

@@ -11,7 +11,7 @@ use evenkeel_types::release::Release;
 use tonic::Status;
 
 use super::client::Client;
-use super::invalid_admin::{NOBODY, STRANGER};
+use super::invalid_admin::{NOBODY, NON_MEMBER};
 use crate::cluster::connection::{Connection, Credentials};
 
 /// The access checker knows such a call by the time at which it was sent, plus this.
@@ -88,7 +88,7 @@ impl Client {
 }
 
 async fn send(connection: &Connection, rpc: &str, peer_url: Option<&String>) -> Result<(), Status> {
-    let id = STRANGER;
+    let id = NON_MEMBER;
     let name = NOBODY.to_owned();
     let role = NOBODY.to_owned();
     match rpc {

@@ -187,7 +187,7 @@ async fn a_member_that_stops_is_reported_down() {
 }
 
 #[tokio::test]
-async fn strangers_are_refused() {
+async fn non_members_are_refused() {
     let mut one = end(1, CLUSTER);
     let mut two = end(2, CLUSTER);
     for wrong in

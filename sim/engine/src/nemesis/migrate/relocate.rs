@@ -25,7 +25,7 @@ impl Machine<'_> {
                 self.start_copy().await?;
             }
             if self.one_in(3, "wrong-data-directory") {
-                self.start_stranger().await?;
+                self.start_non_member().await?;
             }
             if is_end_recorded && self.one_in(4, "incomplete-wal") {
                 self.start_with_incomplete_wal().await?;
@@ -128,7 +128,7 @@ impl Machine<'_> {
     }
 
     /// Combines the member's WAL with an empty data directory, and then with that of another member.
-    async fn start_stranger(&self) -> Outcome {
+    async fn start_non_member(&self) -> Outcome {
         let flags = Flags { import_etcd_data: false, ..self.flags.at(&self.new_path()?, Some(self.flags.wal())) };
         self.is_refused(&flags, "with an existing WAL and an empty data directory", "is not empty").await?;
         let member = flags.member();
