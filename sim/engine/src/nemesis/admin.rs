@@ -158,7 +158,7 @@ impl Nemesis {
         F: Future<Output = Result<T, tonic::Status>>,
     {
         loop {
-            let is_last = self.is_quiesced();
+            let is_last = self.is_healed();
             let (outcome, _) = self.ask(true, &mut request).await;
             if outcome.is_ok() || is_last {
                 return outcome;
