@@ -686,6 +686,10 @@ after_known_bugs! {
         "leadership returns to a member with a lossy link, which it has measured during a moment in which it was relayed";
     SmallLossKeepsOutage = 276, "small-loss-keeps-outage", Own,
         "a leader that cannot serve a follower stays, because the other clients would wait slightly longer under a successor";
+    ProbeCarriesAllReports = 277, "probe-carries-all-reports", Own,
+        "no route is found around a link that drops large messages, because one probe carries the reports of all members";
+    AuthorizationBlocksWatches = 278, "authorization-blocks-watches", Own,
+        "the watches of a stream receive nothing while a member catches up to authorize another watch on that stream";
     BenignSmallBatches = 54, "benign-small-batches", Benign,
         "a group commit omits the one pending write that is queued behind it";
     BenignExtraHeartbeat = 55, "benign-extra-heartbeat", Benign,

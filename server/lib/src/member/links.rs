@@ -5,7 +5,8 @@
 //!   a response to one. A link is broken once its receiver has missed two of them. Time is counted in ticks, so a member
 //!   that was paused does not blame its peers.
 //! - **Reports.** While a member misses a peer, or knows that another member does, its probes carry its own report of
-//!   whom it hears, and the reports that it has received. In a healthy cluster, probes are empty.
+//!   whom it hears, and the reports of the members that the receiver does not hear. In a healthy cluster, probes are
+//!   empty. Reports are spread over several probes, so that each one passes a link that drops large messages.
 //! - **Expiry.** A report has a time to live, which every holder reduces before it passes the report on. The copy with
 //!   more time left is the newer one, so no sequence number has to survive a restart, and a wrong report cannot persist.
 //! - **Routes.** A member uses a route only if the receiver reports that it does not hear this member. Links are
@@ -20,6 +21,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use evenkeel_proto::peer::{LinkProbe, LinkReport};
 use evenkeel_raft::{Mutants, NodeId, Term, mutant};
+use prost::Message;
 
 use crate::config::Config;
 
@@ -32,6 +34,8 @@ const REPORTS_MAX: usize = 64;
 const PROBES_PER_ELECTION: u32 = 5;
 /// A shorter interval would add probes to the heartbeats.
 const PROBE_TICKS_MIN: u32 = 2;
+/// The size up to which reports share a probe, which then stays below 200 bytes. Two reports of three members fit.
+const PROBE_REPORT_BYTES: usize = 84;
 /// The time to live of a report, in probe intervals. Each member on its way may hold it for one interval.
 const REPORT_INTERVALS: u32 = 10;
 /// The longest probe interval that is accepted from a peer, which is that of the longest election timeout.
@@ -235,17 +239,40 @@ impl Links {
     fn probes(&mut self, objectors: &BTreeSet<NodeId>) -> Vec<(NodeId, LinkProbe)> {
         let is_sharing = 0 < self.sharing_ticks;
         let is_urgent = std::mem::take(&mut self.has_news) && is_sharing;
-        let reports = if is_sharing { self.all_reports().cloned().collect() } else { Vec::new() };
-        let probe = LinkProbe { interval_ms: self.probe_ticks * self.tick_ms, is_agreed: self.is_agreed, reports };
-        let mut probes = Vec::new();
+        let mut receivers = Vec::new();
         for (id, peer) in self.peers.iter_mut().filter(|(id, _)| !objectors.contains(id)) {
             peer.idle_ticks += 1;
             if is_urgent || self.probe_ticks <= peer.idle_ticks {
                 peer.idle_ticks = 0;
-                probes.push((*id, probe.clone()));
+                receivers.push(*id);
             }
         }
+        let interval_ms = self.probe_ticks * self.tick_ms;
+        let mut probes = Vec::new();
+        for to in receivers {
+            let groups = if is_sharing { self.reports_for(to) } else { vec![Vec::new()] };
+            let probe = |reports| (to, LinkProbe { interval_ms, is_agreed: self.is_agreed, reports });
+            probes.extend(groups.into_iter().map(probe));
+        }
         probes
+    }
+
+    /// Returns the reports that `to` needs from this member, in groups that each fit into one probe.
+    fn reports_for(&self, to: NodeId) -> Vec<Vec<LinkReport>> {
+        mutant!(self.mutants, ProbeCarriesAllReports, when 2 < self.reports.len() =>
+            return vec![self.all_reports().cloned().collect()]);
+        let heard = self.reports.get(&to).map_or(&[][..], |report| &report.heard);
+        let missed = self.reports.values().filter(|report| report.member != to.0 && !heard.contains(&report.member));
+        let mut groups = vec![vec![self.own.clone()]];
+        for report in missed {
+            let last = groups.last_mut().expect("the first group holds this member's report");
+            if last.iter().chain([report]).map(Message::encoded_len).sum::<usize>() <= PROBE_REPORT_BYTES {
+                last.push(report.clone());
+            } else {
+                groups.push(vec![report.clone()]);
+            }
+        }
+        groups
     }
 }
 

@@ -7,14 +7,15 @@ use std::any::Any;
 use std::sync::Arc;
 
 use evenkeel_proto::etcdserverpb as pb;
+use evenkeel_raft::mutant;
 use futures_core::Stream;
-use futures_util::{FutureExt, StreamExt};
-use pb::watch_request::RequestUnion;
+use futures_util::FutureExt;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tonic::Status;
 
+use self::admission::{Admission, Admitted};
 use super::Dependencies;
-use super::middleware::access::{AuthConsistency, Client};
+use super::middleware::access::Client;
 use super::middleware::rpc;
 use super::middleware::rpc::{Ending, Gate, Method, ResponseStream, Source};
 use crate::consensus::Consensus;
@@ -97,29 +98,16 @@ impl WatchService {
         let memory = memory.ok_or_else(|| Status::resource_exhausted(NO_MEMORY))?;
         let stream = self.stream(call_info);
         stream.name_client(ClientName::new(&client.caller, call_info));
-        Ok(WatchSource {
-            requests: Some(requests),
-            ending,
-            stream,
-            gate: self.gate.clone(),
-            client,
-            is_internal,
-            _permit: permit,
-            _memory: memory,
-        })
+        let requests = Admission::new(requests, self.gate.clone(), client, is_internal);
+        Ok(WatchSource { requests, ending, stream, _permit: permit, _memory: memory })
     }
 }
 
 /// Connects the requests of a client to the watchers of its stream.
 struct WatchSource<R> {
-    /// `None` once the client has closed its side of the stream.
-    requests: Option<R>,
+    requests: Admission<R>,
     ending: Ending,
     stream: WatchStream,
-    gate: Arc<Gate>,
-    client: Client,
-    /// Whether the stream is part of a lock or an election, whose call has been counted.
-    is_internal: bool,
     _permit: OwnedSemaphorePermit,
     _memory: WatchCharge,
 }
@@ -144,11 +132,16 @@ impl<R: Requests> Source for WatchSource<R> {
             }
             // Alternate between requests and events, so that neither can starve the other.
             if self.stream.requests_turn()
-                && let Some(request) = next_request(&mut self.requests).now_or_never()
+                && let Some(admitted) = self.requests.next().now_or_never()
             {
-                Box::pin(self.take(request)).await?;
+                self.take(admitted)?;
                 continue;
             }
+            mutant!(self.stream.mutants(), AuthorizationBlocksWatches, when self.requests.is_waiting() => {
+                let admitted = self.requests.next().await;
+                self.take(admitted)?;
+                continue;
+            });
             if self.stream.advance().await? {
                 continue;
             }
@@ -156,7 +149,7 @@ impl<R: Requests> Source for WatchSource<R> {
             tokio::select! {
                 biased;
                 ended = ending.reached() => return Err(ended.into()),
-                request = next_request(requests) => Box::pin(self.take(request)).await?,
+                admitted = requests.next() => self.take(admitted)?,
                 () = stream.woken() => {}
             }
         }
@@ -164,37 +157,19 @@ impl<R: Requests> Source for WatchSource<R> {
 }
 
 impl<R> WatchSource<R> {
-    async fn take(&mut self, request: Option<Result<pb::WatchRequest, Status>>) -> Result<(), Status> {
-        match request {
-            Some(Ok(request)) => match self.admit(&request).await {
-                Ok(()) => self.stream.request(request, &self.client.caller),
-                Err(error) if error.is_about_the_caller() || error == RequestError::TooManyRequests => {
-                    self.stream.forbid(error)
-                }
-                // This member cannot authorize the request now. Ending the stream makes the client try another member.
-                Err(error) => return Err(error.into()),
-            },
-            Some(Err(status)) => return Err(status),
-            None => self.requests = None,
+    fn take(&mut self, admitted: Result<Admitted, Status>) -> Result<(), Status> {
+        match admitted? {
+            Ok(request) => self.stream.request(request, self.requests.caller()),
+            Err(error) if error.is_about_the_caller() || error == RequestError::TooManyRequests => {
+                self.stream.forbid(error);
+            }
+            // This member cannot authorize the request now. Ending the stream makes the client try another member.
+            Err(error) => return Err(error.into()),
         }
         Ok(())
     }
-
-    async fn admit(&mut self, request: &pb::WatchRequest) -> Result<(), RequestError> {
-        let Some(RequestUnion::CreateRequest(create)) = &request.request_union else { return Ok(()) };
-        match self.is_internal {
-            true => self.gate.access.admit(&mut self.client, create, AuthConsistency::Usually).await,
-            false => self.gate.admit_on_stream(WATCH, &mut self.client, create).await,
-        }
-    }
 }
 
-async fn next_request<R: Requests>(requests: &mut Option<R>) -> Option<Result<pb::WatchRequest, Status>> {
-    match requests {
-        Some(requests) => requests.next().await,
-        None => std::future::pending().await,
-    }
-}
-
+mod admission;
 #[cfg(all(test, not(madsim)))]
 mod tests;

@@ -16,7 +16,7 @@ use std::time::Duration;
 use evenkeel_auth::Caller;
 use evenkeel_mvcc::{Batch, Interval, Revision, WatchSpec, WatcherId};
 use evenkeel_proto::etcdserverpb as pb;
-use evenkeel_raft::mutant;
+use evenkeel_raft::{Mutants, mutant};
 use futures_core::future::BoxFuture;
 use pb::watch_create_request::FilterType;
 use pb::watch_request::RequestUnion;
@@ -159,6 +159,10 @@ impl WatchStream {
     /// Records which client the stream belongs to.
     pub(crate) fn name_client(&self, client: ClientName) {
         self.hub.name_client(self.hub_stream, client);
+    }
+
+    pub(crate) fn mutants(&self) -> Mutants {
+        self.context.config.mutants
     }
 
     /// Returns true on every second call, so that requests and events alternate.

@@ -107,6 +107,28 @@ fn every_symmetric_topology_of_five_members_has_its_shortest_routes_within_an_el
 }
 
 #[test]
+fn probes_stay_small_and_omit_the_reports_that_their_receiver_gets_directly() {
+    // Real member IDs take ten bytes each.
+    let large = |at: u64| NodeId(u64::MAX - at);
+    for (size, probes_to_a_silent_member) in [(3, 1), (7, 6)] {
+        let mut links = Links::new(large(0), &Config::default());
+        links.set_members((0..size).map(large));
+        for from in 1..size - 1 {
+            let heard = (0..size - 1).filter(|at| *at != from).map(|at| large(at).0).collect();
+            let report =
+                LinkReport { member: large(from).0, heard, misses_members: true, ttl_ms: 2_000, ..Default::default() };
+            links.received_probe(large(from), LinkProbe { interval_ms: 200, is_agreed: true, reports: vec![report] });
+        }
+        let probes = links.tick(Some(Term(2)));
+        let to = |at| Vec::from_iter(probes.iter().filter(|(to, _)| *to == large(at)).map(|(_, probe)| probe));
+        assert_eq!(Vec::from_iter(to(1).iter().map(|probe| probe.reports.len())), [1]);
+        assert_eq!(to(size - 1).len(), probes_to_a_silent_member);
+        assert_eq!(to(size - 1).iter().map(|probe| probe.reports.len() as u64).sum::<u64>(), size - 1);
+        assert!(probes.iter().all(|(_, probe)| probe.encoded_len() <= 96), "{probes:?}");
+    }
+}
+
+#[test]
 fn a_route_has_a_limited_length() {
     let chain = Heard::from_iter((1..7).map(|at| (id(at), BTreeSet::from([id(at - 1)]))));
     let routes = routes_from(id(0), &chain, |_| true);

@@ -24,14 +24,11 @@ impl Client {
         Client {
             asking,
             source: WatchSource {
-                requests: Some(requests),
+                requests: Admission::new(requests, rig.services.watch.gate.clone(), Default::default(), false),
                 ending,
                 _permit: rig.services.watch.permits.clone().try_acquire_owned().unwrap(),
                 _memory: rig.context.budget.try_charge_watch(WATCH_STREAM_BYTES).unwrap(),
                 stream,
-                gate: rig.services.watch.gate.clone(),
-                client: Default::default(),
-                is_internal: false,
             },
         }
     }
