@@ -293,20 +293,23 @@ impl Hub {
         spec: WatchSpec,
     ) -> Result<(WatcherId, Revision), TooManyWatchers> {
         let mut inner = self.inner();
-        let inner = &mut *inner;
-        let stream_watchers = inner.streams.get_mut(stream.0).expect("the stream is open");
+        let stream_watchers = inner.streams.get(stream.0).expect("the stream is open");
         if self.capacity.watchers_per_stream <= stream_watchers.watchers.len() {
             return Err(TooManyWatchers::OnStream);
         }
         if self.capacity.watchers <= inner.watchers.len() {
             return Err(TooManyWatchers::OnMember);
         }
-        let watcher = inner.watchers.create_for(spec, Owner { stream, watch_id, was_fed: false });
-        stream_watchers.watchers.insert(watcher);
-        if !inner.watchers.synced(watcher) {
-            inner.wake(vec![watcher]);
-        }
-        Ok((watcher, inner.watchers.head()))
+        Ok((inner.create(stream, watch_id, spec), inner.watchers.head()))
+    }
+
+    /// Replaces a watcher by one that receives its events again, from the revision `from` on.
+    pub fn rewind(&self, stream: StreamId, watcher: WatcherId, from: Revision) -> WatcherId {
+        let mut inner = self.inner();
+        let watch_id = inner.watchers.owner(watcher).expect("the watcher exists").watch_id;
+        let spec = inner.watchers.spec(watcher).expect("the watcher exists").clone();
+        inner.cancel(stream, watcher);
+        inner.create(stream, watch_id, WatchSpec { start_revision: from.0, ..spec })
     }
 
     /// Removes a watcher from a stream.
@@ -368,6 +371,15 @@ impl Inner {
                 None => stream.signal.ring(),
             }
         }
+    }
+
+    fn create(&mut self, stream: StreamId, watch_id: i64, spec: WatchSpec) -> WatcherId {
+        let watcher = self.watchers.create_for(spec, Owner { stream, watch_id, was_fed: false });
+        self.streams.get_mut(stream.0).expect("the stream is open").watchers.insert(watcher);
+        if !self.watchers.synced(watcher) {
+            self.wake(vec![watcher]);
+        }
+        watcher
     }
 
     fn cancel(&mut self, stream: StreamId, watcher: WatcherId) {

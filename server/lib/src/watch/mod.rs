@@ -14,3 +14,4 @@ mod permission;
 pub mod response;
 mod slices;
 pub mod stream;
+mod withheld;

@@ -28,6 +28,7 @@ use super::hub::feed::Feed;
 use super::hub::{Delivery, Hub, Progress, Signal, StreamId, TooManyWatchers};
 use super::permission::{self, WatchPermission};
 use super::response::Response;
+use super::withheld::Withheld;
 use crate::consensus::Consensus;
 use crate::error::RequestError;
 use crate::member::budget::{Account, Pool, Reservation, UNRESERVED_BYTES, WatchCharge};
@@ -83,6 +84,8 @@ struct Watching {
     fragment: bool,
     /// `Some` if the client requested progress notifications, and `Some(true)` if one is due at the next timer tick.
     progress: Option<bool>,
+    /// Whether the member is known to have applied everything that was acknowledged before this watcher was created.
+    has_caught_up: bool,
     _memory: WatchCharge,
     _keys: Reservation,
 }
@@ -107,8 +110,7 @@ pub struct WatchStream {
     /// The client asked for the progress of the whole stream.
     progress_asked: bool,
     progress_interval: Duration,
-    /// Whether the member is known to have applied everything that was acknowledged before the newest watcher was created.
-    has_caught_up: bool,
+    withheld: Withheld,
     /// Started when the first watcher requests progress notifications.
     progress_timer: Option<BoxFuture<'static, ()>>,
     rest: Option<FastPathState>,
@@ -146,7 +148,7 @@ impl WatchStream {
             account: account.clone(),
             progress_asked: false,
             progress_interval,
-            has_caught_up: false,
+            withheld: Withheld::default(),
             progress_timer: None,
             rest: feed.map(|(feed, call)| FastPathState::new(feed, call, context.damage.times())),
             context: context.clone(),
@@ -184,6 +186,7 @@ impl WatchStream {
         if self.rest.as_mut().is_some_and(FastPathState::take_pulled) {
             self.rest();
         }
+        self.release_withheld()?;
         let delivered = self.deliver().await?;
         if matches!(delivered, Delivered::Nothing) {
             self.rest();
@@ -192,13 +195,14 @@ impl WatchStream {
             failpoint!(self.context, "watch.catching_up");
             tokio::task::yield_now().await;
         }
-        Ok(!matches!(delivered, Delivered::Nothing))
+        Ok(!matches!(delivered, Delivered::Nothing) || !self.outbox.is_empty())
     }
 
-    /// Delegates the watchers to the fast path, unless a response or a progress request is pending. The fast path does
-    /// not send progress notifications.
+    /// Delegates the watchers to the fast path, unless a response, a progress request or a withheld watcher is pending. The
+    /// fast path does not send progress notifications.
     fn rest(&mut self) {
-        if let Some(rest) = self.rest.as_mut().filter(|_| self.outbox.is_empty() && !self.progress_asked) {
+        let is_idle = self.outbox.is_empty() && !self.progress_asked && self.withheld.is_empty();
+        if let Some(rest) = self.rest.as_mut().filter(|_| is_idle) {
             rest.begin(
                 self.hub_stream,
                 self.shared.published(),
@@ -216,9 +220,12 @@ impl WatchStream {
 
     /// Resolves when events or progress notifications may be pending. The future is cancellation safe.
     pub fn woken(&mut self) -> impl Future<Output = ()> {
-        std::future::poll_fn(|cx| match (self.signal.poll_ready(cx), &mut self.progress_timer) {
-            (Poll::Pending, Some(timer)) => timer.as_mut().poll(cx).map(|()| self.progress_due()),
-            (signalled, _) => signalled,
+        std::future::poll_fn(|cx| {
+            if self.signal.poll_ready(cx).is_ready() || self.withheld.poll_ready(cx).is_ready() {
+                return Poll::Ready(());
+            }
+            let Some(timer) = &mut self.progress_timer else { return Poll::Pending };
+            timer.as_mut().poll(cx).map(|()| self.progress_due())
         })
     }
 
@@ -282,19 +289,41 @@ impl WatchStream {
             }
         };
         self.next_auto_id += i64::from(wanted_id == CHOOSE_ID);
-        self.by_id.insert(id, watcher);
-        self.has_caught_up = false;
         let is_checked = self.shared.published().auth().is_some_and(|auth| auth.is_enabled());
         mutant!(self.context.config.mutants, WatchKeepsOldToken, differs !is_checked => let is_checked = true);
         let right = WatchPermission::new(caller, &request, is_checked);
         self.rest.iter_mut().for_each(|rest| rest.add(&right, self.shared.published()));
-        self.watching
-            .insert(watcher, Box::new(Watching { id, watcher, right, prev_kv, fragment, progress, _memory, _keys }));
+        let has_caught_up = false;
+        self.insert(Box::new(Watching {
+            id,
+            watcher,
+            right,
+            prev_kv,
+            fragment,
+            progress,
+            has_caught_up,
+            _memory,
+            _keys,
+        }));
         if progress.is_some() {
             self.progress_timer.get_or_insert_with(|| self.context.timer(self.progress_interval));
         }
         let header = self.header(revision);
         self.queue_response(pb::WatchResponse { header, watch_id: id, created: true, ..Default::default() });
+    }
+
+    fn insert(&mut self, watching: Box<Watching>) {
+        self.by_id.insert(watching.id, watching.watcher);
+        self.watching.insert(watching.watcher, watching);
+    }
+
+    /// Removes a watcher from the stream, but not from the hub.
+    fn remove(&mut self, watcher: WatcherId) -> Box<Watching> {
+        let watching = self.watching.remove(&watcher).expect("the hub knows the stream's watchers only");
+        self.by_id.remove(&watching.id);
+        self.catch_up.forget(watcher);
+        self.withheld.forget(watcher);
+        watching
     }
 
     /// Returns the smallest ID that the server has not assigned before and that is not in use.
@@ -322,9 +351,8 @@ impl WatchStream {
     }
 
     fn cancel(&mut self, id: i64, cancel_reason: String) {
-        let Some(watcher) = self.by_id.remove(&id) else { return };
-        self.watching.remove(&watcher);
-        self.catch_up.forget(watcher);
+        let Some(&watcher) = self.by_id.get(&id) else { return };
+        self.remove(watcher);
         self.hub.cancel(self.hub_stream, watcher);
         let header = self.header(self.hub.head());
         self.queue_response(pb::WatchResponse {
@@ -370,7 +398,7 @@ impl WatchStream {
             }
             return Ok(Delivered::Something);
         }
-        if !self.progress_asked {
+        if !self.progress_asked || !self.withheld.is_empty() {
             return Ok(Delivered::Nothing);
         }
         match self.hub.progress_all(self.hub_stream) {
@@ -382,20 +410,30 @@ impl WatchStream {
         Ok(if self.outbox.is_empty() { Delivered::Nothing } else { Delivered::Something })
     }
 
-    /// Checks that a watcher may still read its events.
-    ///
-    /// A lagging member may be replaying changes of users and roles that are older than the watcher, so it catches up before it
-    /// denies that. If it cannot, the stream ends, and the client resumes on another member.
-    async fn check_permission(&mut self, watcher: WatcherId) -> Result<Result<(), RequestError>, RequestError> {
-        let right = &self.watching[&watcher].right;
-        let permitted = right.holds(self.shared.published());
-        if permitted != Err(RequestError::PermissionDenied) || self.has_caught_up {
-            return Ok(permitted);
+    /// Cancels or rewinds the withheld watchers for which the member has caught up. If it cannot catch up, the stream ends, and
+    /// the client resumes on another member.
+    fn release_withheld(&mut self) -> Result<(), RequestError> {
+        for (watcher, from) in self.withheld.release(&self.consensus)? {
+            let watching = self.watching.get_mut(&watcher).expect("a canceled watcher is not withheld");
+            if let Err(error) = watching.right.holds(self.shared.published()) {
+                self.deny(watcher, error)?;
+                continue;
+            }
+            let mut watching = self.remove(watcher);
+            watching.has_caught_up = true;
+            watching.watcher = self.hub.rewind(self.hub_stream, watcher, from);
+            self.insert(watching);
         }
-        mutant!(self.context.config.mutants, LaggingMemberCancelsWatch => return Ok(permitted));
-        Box::pin(self.consensus.read_barrier()).await?;
-        self.has_caught_up = true;
-        Ok(right.holds(self.shared.published()))
+        Ok(())
+    }
+
+    /// Cancels a watcher that has lost its permission, or ends the stream if its client must log in first.
+    fn deny(&mut self, watcher: WatcherId, error: RequestError) -> Result<(), RequestError> {
+        if error != RequestError::PermissionDenied {
+            return Err(RequestError::AuthTurnedOn);
+        }
+        self.cancel(self.watching[&watcher].id, permission::reason(error));
+        Ok(())
     }
 
     async fn events(
@@ -404,16 +442,21 @@ impl WatchStream {
         mut batch: Batch,
         last: &mut Option<BatchResponse>,
     ) -> Result<(), RequestError> {
-        let permitted = self.check_permission(watcher).await?;
-        let watching = self.watching.get_mut(&watcher).expect("the hub knows the stream's watchers only");
-        mutant!(self.context.config.mutants, WatchOutlivesRight, when permitted.is_err() => let permitted = Ok(()));
-        if let Err(error) = permitted {
-            if error != RequestError::PermissionDenied {
-                return Err(RequestError::AuthTurnedOn);
-            }
-            let id = watching.id;
-            self.cancel(id, permission::reason(error));
+        if self.withheld.contains(watcher) {
             return Ok(());
+        }
+        let watching = self.watching.get_mut(&watcher).expect("the hub knows the stream's watchers only");
+        let permitted = watching.right.holds(self.shared.published());
+        mutant!(self.context.config.mutants, WatchOutlivesRight, when permitted.is_err() => let permitted = Ok(()));
+        match permitted {
+            Ok(()) => {}
+            Err(RequestError::PermissionDenied) if !watching.has_caught_up => {
+                mutant!(self.context.config.mutants, LaggingMemberCancelsWatch =>
+                    return self.deny(watcher, RequestError::PermissionDenied));
+                self.withheld.add(watcher, batch.revisions.first().map_or(batch.next, |first| first.revision()));
+                return Ok(());
+            }
+            Err(error) => return self.deny(watcher, error),
         }
         let prev_kv = watching.prev_kv;
         let mut memory = Reservation::default();
@@ -483,9 +526,7 @@ impl WatchStream {
     }
 
     fn compacted(&mut self, watcher: WatcherId, compacted: Revision) {
-        let watching = self.watching.remove(&watcher).expect("the hub knows the stream's watchers only");
-        self.catch_up.forget(watcher);
-        self.by_id.remove(&watching.id);
+        let watching = self.remove(watcher);
         self.queue_response(pb::WatchResponse {
             header: self.header(Revision(0)),
             watch_id: watching.id,
@@ -514,7 +555,7 @@ impl WatchStream {
         }
         mutant!(self.context.config.mutants, NoPeriodicProgress, differs !quiet.is_empty() => return);
         for (id, watcher) in quiet {
-            if let Some(revision) = self.hub.progress(watcher) {
+            if let Some(revision) = self.hub.progress(watcher).filter(|_| !self.withheld.contains(watcher)) {
                 self.progress(id, revision);
             }
         }
