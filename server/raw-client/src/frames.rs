@@ -5,8 +5,8 @@
 pub const DATA: u8 = 0;
 /// The frame type that starts a header block.
 pub const HEADERS: u8 = 1;
-/// The frame type that cancels a stream (RST_STREAM).
-pub const RESET: u8 = 3;
+/// The frame type that cancels a stream.
+pub const RST_STREAM: u8 = 3;
 /// The frame type that sets connection parameters.
 pub const SETTINGS: u8 = 4;
 /// The frame type that requests an echo.
@@ -107,7 +107,8 @@ impl Flood {
         let step = |step: u32| match (self, step) {
             (Flood::Resets, _) => {
                 let stream = 2 * step + 1;
-                [frame(HEADERS, END_HEADERS, stream, &fields), frame(RESET, 0, stream, &CANCEL.to_be_bytes())].concat()
+                [frame(HEADERS, END_HEADERS, stream, &fields), frame(RST_STREAM, 0, stream, &CANCEL.to_be_bytes())]
+                    .concat()
             }
             (Flood::Continuations, 0) => frame(HEADERS, 0, 1, &fields),
             (Flood::Continuations, _) => frame(CONTINUATION, 0, 1, &[]),

@@ -1,5 +1,5 @@
-//! Builds the bytes that unusual and misbehaving clients send, for the server's tests and benchmarks. This crate
-//! is internal.
+//! Builds the bytes that unusual and misbehaving clients send, for the server's tests, the benchmarks and the
+//! simulator. This crate is internal.
 
 pub mod frames;
 pub mod matrix;

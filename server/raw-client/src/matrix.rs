@@ -4,7 +4,9 @@ use std::io::{self, Read, Write};
 
 use evenkeel_proto::etcdserverpb as pb;
 
-use super::frames::{self, ACK, DATA, END_STREAM, FRAME_BYTES, HEADERS, RESET, SETTINGS, WIDE, WINDOW_UPDATE, frame};
+use super::frames::{
+    self, ACK, DATA, END_STREAM, FRAME_BYTES, HEADERS, RST_STREAM, SETTINGS, WIDE, WINDOW_UPDATE, frame,
+};
 use super::misbehavior;
 
 /// The size of a large request on the wire.
@@ -77,7 +79,7 @@ impl Script {
                 let len = count * request.len();
                 (format!("POST {path} HTTP/1.1\r\nHost: localhost\r\nContent-Length: {len}\r\n\r\n"), request)
             }
-            Protocol::WebSocket => (websocket_upgrade(path), websocket_frame(0x81, &request)),
+            Protocol::WebSocket => (websocket_upgrade(path), websocket_frame(0x81, &request, [0; 4])),
             Protocol::Grpc | Protocol::Http2 => {
                 let mut fields = frames::call(path);
                 let len = request.len().to_string();
@@ -112,7 +114,7 @@ impl Script {
                     let granted = rest.split_off(..number(&payload).min(rest.len())).unwrap_or_default();
                     granted.chunks(FRAME_BYTES).try_for_each(|data| socket.write_all(&frame(DATA, 0, 1, data)))?;
                 }
-                (kind @ (HEADERS | RESET), 1) if kind == RESET || head[4] & END_STREAM != 0 => {
+                (kind @ (HEADERS | RST_STREAM), 1) if kind == RST_STREAM || head[4] & END_STREAM != 0 => {
                     return Err(io::ErrorKind::ConnectionAborted.into());
                 }
                 _ => {}
@@ -160,13 +162,15 @@ pub fn websocket_upgrade(path: &str) -> String {
     format!("GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n{fields}\r\n\r\n")
 }
 
-/// Encodes a client's frame that starts with the byte `first`. Its mask is zero.
-pub fn websocket_frame(first: u8, payload: &[u8]) -> Vec<u8> {
+/// Encodes a client's frame that starts with the byte `first`.
+pub fn websocket_frame(first: u8, payload: &[u8], mask: [u8; 4]) -> Vec<u8> {
     let len = (payload.len() as u64).to_be_bytes();
     let (short_len, long_len) = match payload.len() {
         ..126 => (len[7], &len[8..]),
         126..=0xffff => (126, &len[6..]),
         _ => (127, &len[..]),
     };
-    [&[first, 0x80 | short_len], long_len, &[0; 4], payload].concat()
+    let mut frame = [&[first, 0x80 | short_len], long_len, &mask].concat();
+    frame.extend(payload.iter().zip(mask.iter().cycle()).map(|(byte, mask)| byte ^ mask));
+    frame
 }

@@ -314,7 +314,7 @@ fn a_read_that_stalls_beside_another_call_is_reset_with_the_code_that_clients_re
     let cluster = filled(10);
     let range = message(&pb::RangeRequest { limit: 30, ..all() });
     let mut stalled = unread(&cluster, 1, &misbehavior::calls("KV/Range", None, 2, &range, END_STREAM, 0)).remove(0);
-    assert_eq!(stalled.find(|frame| frame.kind == frames::RESET).unwrap().payload[..], REFUSED_STREAM);
+    assert_eq!(stalled.find(|frame| frame.kind == frames::RST_STREAM).unwrap().payload[..], REFUSED_STREAM);
 }
 
 #[test]

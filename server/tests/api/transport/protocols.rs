@@ -51,7 +51,7 @@ fn a_long_queue_of_stalled_uploads_does_not_block_a_large_put() {
 #[test]
 fn incomplete_messages_of_streams_lose_their_memory_when_it_is_short() {
     let cluster = filled(0);
-    let start = websocket_frame(0x01, format!(r#"{{"comment":"{}"#, "a".repeat(MIB)).as_bytes());
+    let start = websocket_frame(0x01, format!(r#"{{"comment":"{}"#, "a".repeat(MIB)).as_bytes(), [0; 4]);
     let sockets = [(); 19].map(|()| {
         let mut socket = tcp(&cluster.nodes[0].endpoint);
         socket.write_all(&[websocket_upgrade("/v3/watch").as_bytes(), &start].concat()).unwrap();

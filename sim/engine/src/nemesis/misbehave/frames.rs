@@ -1,26 +1,20 @@
 //! Writes HTTP/2 frames and reads the member's reaction.
 
 use evenkeel_client::Duplex;
+pub use evenkeel_raw_client::frames::{
+    ACK, CONTINUATION, DATA, END_HEADERS, END_STREAM, HEADERS, PING, RST_STREAM, SETTINGS, WINDOW_UPDATE, frame,
+    prefixed as grpc_message,
+};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 pub const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
-// Frame types.
-pub const DATA: u8 = 0;
-pub const HEADERS: u8 = 1;
+// Further frame types.
 pub const PRIORITY: u8 = 2;
-pub const RST_STREAM: u8 = 3;
-pub const SETTINGS: u8 = 4;
 pub const PUSH_PROMISE: u8 = 5;
-pub const PING: u8 = 6;
 pub const GOAWAY: u8 = 7;
-pub const WINDOW_UPDATE: u8 = 8;
-pub const CONTINUATION: u8 = 9;
 
-// Flags.
-pub const ACK: u8 = 1;
-pub const END_STREAM: u8 = 1;
-pub const END_HEADERS: u8 = 4;
+// Further flags.
 pub const PADDED: u8 = 8;
 pub const HAS_PRIORITY: u8 = 0x20;
 
@@ -50,10 +44,6 @@ pub const CLOSED: &str = "the member closes a connection";
 /// The gRPC codes that a fault or a memory shortage can cause for any call.
 const UNRELATED_CODES: [u8; 2] = [8, 14];
 
-pub fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
-    [&(payload.len() as u32).to_be_bytes()[1..], &[kind, flags], &stream.to_be_bytes(), payload].concat()
-}
-
 pub fn settings(values: &[(u16, u32)]) -> Vec<u8> {
     let pairs = values.iter().flat_map(|(id, value)| [&id.to_be_bytes()[..], &value.to_be_bytes()].concat());
     frame(SETTINGS, 0, 0, &pairs.collect::<Vec<_>>())
@@ -65,10 +55,6 @@ pub fn data(stream: u32, flags: u8, payload: &[u8]) -> Vec<u8> {
 
 pub fn window_update(stream: u32, bytes: u32) -> Vec<u8> {
     frame(WINDOW_UPDATE, 0, stream, &bytes.to_be_bytes())
-}
-
-pub fn grpc_message(format: u8, message: &[u8]) -> Vec<u8> {
-    [&[format][..], &(message.len() as u32).to_be_bytes(), message].concat()
 }
 
 /// Encodes an HPACK integer in the low `bits` bits of `first`, and in further bytes if it needs them.

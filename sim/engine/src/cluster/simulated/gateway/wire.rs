@@ -3,6 +3,7 @@
 use std::fmt::Display;
 use std::io;
 
+use evenkeel_raw_client::matrix::websocket_frame;
 use evenkeel_scenario::client::GatewayProtocol;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt};
 use tonic::Status;
@@ -16,7 +17,6 @@ const KEY: &str = "dGhlIHNhbXBsZSBub25jZQ==";
 const ACCEPT: &str = "s3pPLMBiTxaQ9kYGzzhZRbK+xOo=";
 
 const FINAL: u8 = 0x80;
-const MASKED: u8 = 0x80;
 const CONTINUATION: u8 = 0;
 const TEXT: u8 = 1;
 const CLOSE: u8 = 8;
@@ -63,26 +63,15 @@ pub(crate) fn framed(protocol: GatewayProtocol, mut text: &[u8], below: &dyn Fn(
         if protocol == GatewayProtocol::WebSocket {
             let mask = (below(1 << 32) as u32).to_be_bytes();
             if below(8) == 0 {
-                frame(&mut out, FINAL | PING, PING_PAYLOAD, mask);
+                out.extend(websocket_frame(FINAL | PING, PING_PAYLOAD, mask));
             }
-            frame(&mut out, if text.is_empty() { FINAL | opcode } else { opcode }, part, mask);
+            out.extend(websocket_frame(if text.is_empty() { FINAL | opcode } else { opcode }, part, mask));
             opcode = CONTINUATION;
         } else {
             out.extend([format!("{:x}\r\n", part.len()).as_bytes(), part, b"\r\n"].concat());
         }
     }
     out
-}
-
-fn frame(out: &mut Vec<u8>, first: u8, payload: &[u8], mask: [u8; 4]) {
-    let len = (payload.len() as u64).to_be_bytes();
-    let (short_len, long_len) = match payload.len() {
-        ..126 => (len[7], &len[8..]),
-        126..=0xffff => (126, &len[6..]),
-        _ => (127, &len[..]),
-    };
-    out.extend([&[first, MASKED | short_len], long_len, &mask].concat());
-    out.extend(payload.iter().zip(mask.iter().cycle()).map(|(byte, mask)| byte ^ mask));
 }
 
 /// What remains of a response's body.
