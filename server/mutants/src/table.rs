@@ -690,6 +690,10 @@ after_known_bugs! {
         "no route is found around a link that drops large messages, because one probe carries the reports of all members";
     AuthorizationBlocksWatches = 278, "authorization-blocks-watches", Own,
         "the watches of a stream receive nothing while a member catches up to authorize another watch on that stream";
+    SegmentEndsAtOldTime = 279, "segment-ends-at-old-time", Own,
+        "a restore by time includes later writes, because the backup agent's clock was set back during a read";
+    UnrelatedTimelineExpires = 280, "unrelated-timeline-expires", Own,
+        "the backup agent deletes the timeline of a cluster from which its own was not recovered";
     BenignSmallBatches = 54, "benign-small-batches", Benign,
         "a group commit omits the one pending write that is queued behind it";
     BenignExtraHeartbeat = 55, "benign-extra-heartbeat", Benign,

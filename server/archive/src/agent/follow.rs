@@ -76,7 +76,9 @@ impl Session<'_> {
         let response = agent.members.read(&self.cursor()).await?;
         let received = agent.time();
         // If the clock was set back meanwhile, the changes get its new time, and so must the end of the segment.
-        let sent = sent.min(received);
+        let is_set_back = received < sent;
+        mutant!(agent.archive.mutants, SegmentEndsAtOldTime, when is_set_back => let is_set_back = false);
+        let sent = if is_set_back { received } else { sent };
         let exact_until = self.progress().exact_until;
         let segment = Segment { start: start.position(), received, changes: response.changes, exact_until };
         let mut end =

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 
+use evenkeel_raft::mutant;
 use evenkeel_types::thresholds;
 
 use super::Session;
@@ -62,6 +63,8 @@ impl Session<'_> {
         let others = heads.into_iter().filter(|(id, _)| *id != self.timeline);
         let (expiring, kept): (BTreeMap<_, _>, BTreeMap<_, _>) = others.partition(|(id, head)| {
             let may_expire = |head: &Head| settings.expires_other_clusters || history::replaces(&own, &head.record());
+            mutant!(self.agent.archive.mutants, UnrelatedTimelineExpires,
+                when head.as_ref().is_some_and(|head| !may_expire(head)) => return true);
             settings.expiring.contains(id) || head.as_ref().is_some_and(may_expire)
         });
         if std::mem::replace(&mut self.agent.lock_status().unrelated_timelines, kept.len()) != kept.len() {

@@ -40,6 +40,21 @@ pub struct Environment {
 }
 
 impl Environment {
+    /// Returns an empty storage without faults.
+    pub fn new(draws: &Draws, time: &Time, is_encrypted: bool) -> Environment {
+        Environment {
+            draws: draws.clone(),
+            time: time.clone(),
+            faults_until: Duration::ZERO,
+            outage_until: Mutex::default(),
+            objects: Mutex::default(),
+            unreadable: Mutex::default(),
+            part_delay: Duration::ZERO,
+            is_encrypted,
+            jumps: Vec::new(),
+        }
+    }
+
     pub fn below(&self, count: u64) -> u64 {
         self.draws.below(self.draws.label("archive"), count)
     }

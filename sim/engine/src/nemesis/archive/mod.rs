@@ -6,6 +6,7 @@
 mod clock;
 mod env;
 mod undo;
+mod unrelated;
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
@@ -21,7 +22,7 @@ use evenkeel_archive::{Archive, Error};
 use evenkeel_check::backup::NAME;
 use evenkeel_check::excuses::Cause;
 use evenkeel_scenario::verb;
-use futures_util::future::join_all;
+use futures_util::future::{join, join_all};
 
 use super::steps::Nemesis;
 use crate::cluster::Cluster;
@@ -51,9 +52,13 @@ struct Trial<'a> {
     archive: Archive,
     retention: Duration,
     began: Duration,
+    /// The highest commit index at that time. `states` may lack the first member that has applied such an entry.
+    committed_before: u64,
     agents: u32,
     /// Whether an object becomes unreadable when an agent crashes.
     has_bad_disk: bool,
+    /// Whether the archive also gets the timeline of an unrelated cluster.
+    is_shared: bool,
     states: Arc<Mutex<States>>,
     /// The points that the agents have reported as restorable.
     reported: Mutex<BTreeSet<(TimelineId, Point)>>,
@@ -62,19 +67,12 @@ struct Trial<'a> {
 impl Nemesis {
     pub(super) async fn archive(&self, step: &verb::Archive, id: &str) {
         let began = self.run_log.now();
+        let commits = self.cluster.machines().iter().map(|it| it.observer.highest_commit.load(Ordering::Relaxed));
+        let committed_before = commits.max().unwrap_or(0);
         let states = self.run_log.lock().states.upgrade().unwrap_or_default();
         self.run_log.lock().states = Arc::downgrade(&states);
-        let mut env = Environment {
-            draws: self.draws.clone(),
-            time: self.run_log.time().clone(),
-            faults_until: began + step.hold.to_std(),
-            outage_until: Mutex::default(),
-            objects: Mutex::default(),
-            unreadable: Mutex::default(),
-            part_delay: Duration::ZERO,
-            is_encrypted: self.chance("archive", 0.5),
-            jumps: Vec::new(),
-        };
+        let mut env = Environment::new(&self.draws, self.run_log.time(), self.chance("archive", 0.5));
+        env.faults_until = began + step.hold.to_std();
         if self.chance("archive clock", 0.3) {
             env.jumps = clock::draw_jumps(&env);
         }
@@ -88,13 +86,21 @@ impl Nemesis {
         let archive = Archive { storage: env.clone(), cipher: env.clone(), mutants };
         let retention = step.retention.to_std();
         let reported = Mutex::default();
-        let trial = Trial { nemesis: self, env, archive, retention, began, agents, has_bad_disk, states, reported };
-        let agents = join_all((0..agents).map(|_| trial.run_agent())).await;
-        trial.env.unreadable().take();
-        let verdict = match agents.into_iter().find_map(Result::err) {
-            None => trial.check(id).await,
-            Some(error) => Err(error),
+        let is_shared = self.chance("unrelated timeline", 0.2);
+        let trial = Trial {
+            nemesis: self,
+            env,
+            archive,
+            retention,
+            began,
+            committed_before,
+            agents,
+            has_bad_disk,
+            is_shared,
+            states,
+            reported,
         };
+        let verdict = trial.run(id).await;
         let has_diverged = self.cluster.numbers().any(|number| self.run_log.divergence().has_ever_diverged(number));
         let is_judged = self.run_log.judges("backup: archive", has_diverged.then_some(Cause::Divergence));
         if let Some(error) = verdict.err().filter(|_| is_judged) {
@@ -105,6 +111,15 @@ impl Nemesis {
 }
 
 impl Trial<'_> {
+    async fn run(&self, id: &str) -> Verdict {
+        let agents = join_all((0..self.agents).map(|_| self.run_agent()));
+        let (agents, unrelated) = join(agents, self.add_unrelated_timeline(id)).await;
+        self.env.unreadable().take();
+        agents.into_iter().collect::<Verdict>()?;
+        self.remove_unrelated_timeline(&unrelated?)?;
+        self.check(id).await
+    }
+
     fn agent(&self) -> Agent {
         let cluster = &self.nemesis.cluster;
         let env = &self.env;
@@ -116,6 +131,7 @@ impl Trial<'_> {
             options: cluster.client_options(Some(ROOT)),
             snapshot_interval: if env.jumps.is_empty() { drawn.snapshot_interval } else { SNAPSHOT_INTERVAL },
             retention: Some(self.retention),
+            expires_other_clusters: drawn.expires_other_clusters && !self.is_shared,
             ..drawn
         };
         Agent::new(self.archive.clone(), settings, env.clone())
@@ -199,6 +215,7 @@ impl Trial<'_> {
             return Err(problem.clone().into());
         }
         self.check_log(&timeline).await?;
+        self.check_times(&timeline)?;
         let one = self.restore_any(&timeline, true).await?;
         let other = self.restore_any(&timeline, true).await?;
         self.corrupt_one(&timeline).await?;
@@ -263,6 +280,28 @@ impl Trial<'_> {
         }
     }
 
+    /// No segment may end at a time at which no member had applied its last change.
+    fn check_times(&self, timeline: &Timeline) -> Verdict {
+        let run_log = &self.nemesis.run_log;
+        let rollback = run_log.was_rolled_back_since(self.began).then_some(Cause::Rollback);
+        if !run_log.judges("backup: restored time", rollback.or(self.clock_drift())) {
+            return Ok(());
+        }
+        let states = self.states.lock().expect("one thread");
+        let first_applied = |index| states.range((index, 0)..(index + 1, 0)).map(|(_, state)| state.1).min();
+        let is_early = |end: &Point| first_applied(end.index).is_some_and(|applied| true_time(end.time) < applied);
+        let ends = timeline.all(Kind::Changes).map(|segment| segment.end);
+        match ends.filter(|end| self.committed_before < end.index).find(is_early) {
+            Some(end) => Err(format!("a segment ends at {end:?}, before any member had applied that").into()),
+            None => Ok(()),
+        }
+    }
+
+    fn clock_drift(&self) -> Option<Cause> {
+        let machines = self.nemesis.cluster.machines();
+        machines.iter().any(|machine| machine.has_drifted.load(Ordering::Relaxed)).then_some(Cause::ClockDrift)
+    }
+
     /// Restores a random point of a listed range, and compares it with the members' state. Returns `None` if that is refused.
     async fn restore_any(&self, timeline: &Timeline, is_intact: bool) -> Verdict<Option<RolledForward>> {
         let Some((first, last)) = self.env.pick(&timeline.ranges()) else { return Ok(None) };
@@ -302,7 +341,6 @@ impl Trial<'_> {
             let difference = contents.difference(&at(point.index)[0].0, false).unwrap_or_default();
             return Err(format!("the restore of r{} {difference}", point.revision).into());
         }
-        let has_drifted = self.nemesis.cluster.machines().iter().any(|it| it.has_drifted.load(Ordering::Relaxed));
         let is_first = reader.timeline.ranges().iter().any(|range| range.0.index == point.index);
         let is_wrong = match target {
             Some(Target::Revision(revision)) => {
@@ -312,8 +350,7 @@ impl Trial<'_> {
             Some(Target::Time(time)) => {
                 let is_last = reader.timeline.ranges().iter().any(|range| range.1.index == point.index);
                 let is_exact = !reader.is_inexact && !is_last && !was_rolled_back && self.env.jumps.is_empty();
-                let is_timed =
-                    self.nemesis.run_log.judges("backup: restored time", has_drifted.then_some(Cause::ClockDrift));
+                let is_timed = self.nemesis.run_log.judges("backup: restored time", self.clock_drift());
                 is_exact && all_at(point.index + 1, &|it| it.1 + LATENESS_MAX < true_time(time))
                     || is_timed && !is_first && all_at(point.index, &|it| true_time(time) < it.1)
             }
