@@ -694,6 +694,10 @@ after_known_bugs! {
         "a restore by time includes later writes, because the backup agent's clock was set back during a read";
     UnrelatedTimelineExpires = 280, "unrelated-timeline-expires", Own,
         "the backup agent deletes the timeline of a cluster from which its own was not recovered";
+    BusyFollowerReportsNothing = 281, "busy-follower-reports-nothing", Own,
+        "a leader that receives no proposals stays, because a follower under steady load never reports them as pending";
+    LeaderIgnoresHiddenVoter = 282, "leader-ignores-hidden-voter", Own,
+        "a leader that cannot serve one follower stays, because it takes another for dead that only this follower reaches";
     BenignSmallBatches = 54, "benign-small-batches", Benign,
         "a group commit omits the one pending write that is queued behind it";
     BenignExtraHeartbeat = 55, "benign-extra-heartbeat", Benign,

@@ -10,6 +10,7 @@
 //! last entry therefore remain in doubt, and their clients get a timeout. The same happens to a proposal whose message
 //! was lost, as long as the leader does not change.
 
+use std::ops::RangeInclusive;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Poll, Waker};
@@ -190,13 +191,17 @@ impl Waiters {
         }
     }
 
-    /// The oldest request that was given to the leader of `term`, and still has no result. Its size is 0 if it is unknown.
-    pub fn oldest_proposed(&self, term: Term) -> Option<(u64, usize)> {
+    /// The IDs from the oldest to the newest request that was given to the leader of `term` and still has no result, and the size of
+    /// the oldest. That is 0 if it is unknown.
+    pub fn pending_proposals(&self, term: Term) -> Option<(RangeInclusive<u64>, usize)> {
         let pending = |waiter: &Waiter| {
             let proposed = waiter.proposed.as_ref().filter(|proposed| proposed.term == term)?;
             Some((waiter.id, proposed.again.as_ref().map_or(0, |data| data.len())))
         };
-        self.open().iter().filter_map(pending).min()
+        let open = self.open();
+        let (oldest, bytes) = open.iter().filter_map(pending).min()?;
+        let (newest, _) = open.iter().filter_map(pending).max()?;
+        Some((oldest..=newest, bytes))
     }
 
     /// Called after an entry of `term` is applied. Returns the pending proposals of earlier terms, each only once.

@@ -116,8 +116,8 @@ pub(super) struct Handover {
     leadership: Leadership,
     /// The last announcement that this member is about to lead.
     appointment: Option<Appointment>,
-    /// As a follower: the oldest pending proposal, and when to look at it again.
-    pending: (Option<(u64, usize)>, Duration),
+    /// As a follower: the IDs of the pending proposals, and when to look at them again.
+    pending: (Option<RangeInclusive<u64>>, Duration),
 }
 
 impl Handover {
@@ -252,19 +252,22 @@ impl Handover {
         is_early || reason == Reason::SlowLinks && is_overloaded
     }
 
-    /// A leader cannot know of proposals that do not reach it.
+    /// A leader cannot know of proposals that do not reach it. Under steady load, the oldest one keeps changing as requests time out,
+    /// so any that was pending an election timeout ago counts.
     fn report_pending_proposal(&mut self, at: Moment<'_>) {
         let state = at.raft.soft_state();
         let Some(leader) = state.leader.filter(|_| self.pending.1 <= at.now) else { return };
-        let oldest = self.consensus.waiters().oldest_proposed(state.term);
-        if let Some((request_id, bytes)) = oldest.filter(|_| oldest == self.pending.0) {
-            rpcs::notify(
-                &self.context,
-                leader,
-                Question::PendingProposal(PendingProposal { request_id, bytes: bytes as u64 }),
-            );
+        let pending = self.consensus.waiters().pending_proposals(state.term);
+        if let (Some((ids, bytes)), Some(before)) = (&pending, &self.pending.0) {
+            let oldest = PendingProposal { request_id: *ids.start(), bytes: *bytes as u64 };
+            let is_overdue = before.contains(&oldest.request_id);
+            mutant!(self.context.config.mutants, BusyFollowerReportsNothing,
+                when is_overdue && ids.start() != before.start() => let is_overdue = false);
+            if is_overdue {
+                rpcs::notify(&self.context, leader, Question::PendingProposal(oldest));
+            }
         }
-        self.pending = (oldest, at.now + self.context.config.election_timeout);
+        self.pending = (pending.map(|(ids, _)| ids), at.now + self.context.config.election_timeout);
     }
 
     /// The other voters that are known to run. One that another member hears can vote, even if nothing from here reaches it.

@@ -26,7 +26,14 @@ impl Handover {
         let reported = reports.iter().map(|(id, report)| (*id, survey::voter(config, report)));
         // A responder whose report is missing still has clients, but cannot be the successor.
         let unreported = self.responders(at).into_iter().filter(|_| reason.is_delay());
-        let unreported = unreported.map(|id| (id, Voter { condition: Condition::Unfit, ..Voter::default() }));
+        // Without relaying, a voter that only others reach seems dead, although it would complete their quorum.
+        let measured = reports.values().filter_map(|report| report.fitness.as_ref()).flat_map(|it| &it.round_trips);
+        let hidden = measured.map(|link| NodeId(link.peer)).filter(|_| reason == Reason::UnservedFollower);
+        let hidden = Vec::from_iter(hidden.filter(|id| *id != leader && raft.configuration().voters.contains(id)));
+        mutant!(config.mutants, LeaderIgnoresHiddenVoter,
+            when hidden.iter().any(|id| !reports.contains_key(id)) => let hidden = Vec::new());
+        let unreported =
+            unreported.chain(hidden).map(|id| (id, Voter { condition: Condition::Unfit, ..Voter::default() }));
         let mut voters = BTreeMap::from_iter(unreported.chain(assumed).chain(reported));
         let waits_for_disk = |id: &NodeId| reports.get(id).is_some_and(|it| survey::waits_for_disk(it, wanted[id]));
         let unreached = BTreeSet::from_iter(wanted.keys().copied().filter(|id| !waits_for_disk(id)));
