@@ -4,13 +4,14 @@
 //! from textbooks are therefore reproduced in the server's code. The catalog also has harmless changes, which must
 //! never cause a failure, and a canary, which every run must detect.
 //!
-//! `known.rs` and `table.rs` declare each mutant in one row. This crate only describes and counts mutants. Enabling one
-//! requires the feature `mutants` of `evenkeel-raft`, which a release build does not have.
+//! `known.rs`, `table.rs` and `fixes.rs` declare each mutant in one row. This crate only describes and counts mutants.
+//! Enabling one requires the feature `mutants` of `evenkeel-raft`, which a release build does not have.
 //!
 //! This crate is internal, except for [`Mutant`], which `evenkeel-raft` re-exports.
 #![no_std]
 
 mod counters;
+mod fixes;
 mod known;
 mod row;
 mod table;

@@ -1,12 +1,12 @@
 //! The table of mutants. "Add a mutant" in `docs/testing/searching.md` explains its rows.
 //!
-//! Reports list the mutants in the order of the rows, after the known bugs in `known.rs`. Numbers are public and never change.
+//! Reports list the mutants in the order of the rows, after `known.rs` and before `fixes.rs`. Numbers are public and never change.
 
-use crate::known::after_known_bugs;
+use crate::fixes::before_fixes;
 use crate::row::Origin::{Benign, Canary, Own};
 use crate::row::{MutantInfo, adapted, known, scenario};
 
-after_known_bugs! {
+before_fixes! {
     AuthNotAtApply = 64, "auth-not-at-apply", Own,
         "a write is not authorized again when it is applied",
         scenario("users-among-faults", "access");
@@ -665,45 +665,4 @@ after_known_bugs! {
         "the audit log has the operations of a transaction's success branch, even if the other branch has run";
     LimitedCallTakesEffect = 266, "limited-call-takes-effect", Own,
         "a call that a limit on its client rejects is executed all the same";
-    FailedCheckpointNotRetried = 267, "failed-checkpoint-not-retried", Own,
-        "a member reports a full disk for ever after a checkpoint that no entry has triggered did not fit";
-    SurveyWithoutLinksCounts = 268, "survey-without-links-counts", Own,
-        "a leader on lossy links stays, because it compares the voters by reports in which they have not measured their links";
-    UnservedFollowerIsHandedBack = 269, "unserved-follower-is-handed-back", Own,
-        "a leader blames a follower that it cannot serve, after `move-leader` has moved the leadership away and back";
-    SnapshotKeepsLocations = 270, "snapshot-keeps-locations", Own,
-        "a member keeps the WAL locations of the entries that a Raft snapshot has removed from the end of its log";
-    RepeatedLockRewritesKey = 271, "repeated-lock-rewrites-key", Own,
-        "a repeated Lock call of the holder writes its key again";
-    ProxyClientsShareQuota = 272, "proxy-clients-share-quota", Own,
-        "all clients of the gRPC proxy share one quota of memory, and the same connections to the members";
-    ForceIgnoresRefusingPeers = 273, "force-ignores-refusing-peers", Own,
-        "--force-new-cluster is accepted beside a working quorum that knows another directory of a founder",
-        model("wipes", "false stop");
-    LostHashStopsMember = 274, "lost-hash-stops-member", Own,
-        "a healthy member stops serving beside a corrupt one, because the response of the third was lost once";
-    BriefRouteCounts = 275, "brief-route-counts", Own,
-        "leadership returns to a member with a lossy link, which it has measured during a moment in which it was relayed";
-    SmallLossKeepsOutage = 276, "small-loss-keeps-outage", Own,
-        "a leader that cannot serve a follower stays, because the other clients would wait slightly longer under a successor";
-    ProbeCarriesAllReports = 277, "probe-carries-all-reports", Own,
-        "no route is found around a link that drops large messages, because one probe carries the reports of all members";
-    AuthorizationBlocksWatches = 278, "authorization-blocks-watches", Own,
-        "the watches of a stream receive nothing while a member catches up to authorize another watch on that stream";
-    SegmentEndsAtOldTime = 279, "segment-ends-at-old-time", Own,
-        "a restore by time includes later writes, because the backup agent's clock was set back during a read";
-    UnrelatedTimelineExpires = 280, "unrelated-timeline-expires", Own,
-        "the backup agent deletes the timeline of a cluster from which its own was not recovered";
-    BusyFollowerReportsNothing = 281, "busy-follower-reports-nothing", Own,
-        "a leader that receives no proposals stays, because a follower under steady load never reports them as pending";
-    LeaderIgnoresHiddenVoter = 282, "leader-ignores-hidden-voter", Own,
-        "a leader that cannot serve one follower stays, because it takes another for dead that only this follower reaches";
-    BenignSmallBatches = 54, "benign-small-batches", Benign,
-        "a group commit omits the one pending write that is queued behind it";
-    BenignExtraHeartbeat = 55, "benign-extra-heartbeat", Benign,
-        "every proposal starts a heartbeat round";
-    BenignYield = 56, "benign-yield", Benign,
-        "the apply task yields to other tasks";
-    Canary = 57, "canary", Canary,
-        "every put response reports the revision before its own";
 }
