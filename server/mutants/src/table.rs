@@ -616,7 +616,7 @@ before_fixes! {
         gate(25, "answers");
     GatewayDropsNextRequest = 180, "gateway-drops-next-request", Own,
         "the JSON gateway drops the bytes that have arrived together with the previous request of a stream",
-        gate(0, "watch"), scenario("gateway-among-faults", "watch");
+        gate(0, "answers"), scenario("gateway-among-faults", "watch");
     LeaderApplyUnlimited = 181, "leader-apply-unlimited", Own,
         "a leader keeps proposing requests while its own unapplied entries exceed their limit",
         gate(4, "recovery");
