@@ -68,7 +68,7 @@ pub struct SimHost {
     /// Its clocks.
     pub clock: SimClock,
     /// The baseline drift of its clock, as a fraction. Steps can override it.
-    drift: f64,
+    pub drift: f64,
     /// The baseline fraction of writes and syncs that fail. Steps can override it.
     disk_errors: f64,
     node: NodeHandle,
