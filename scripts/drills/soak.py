@@ -26,8 +26,6 @@ SAMPLES = 500
 GROWTH_MAX = {statistics.mean: 1.05, max: 1.10}
 LOAD_MIN = 0.95
 MIB = 1 << 20
-# A larger read cache would not stay full: it grows by all live values whenever a member happens to serve a list.
-READ_CACHE_BYTES = 8 * MIB
 FIGURES = {
     "store": "Store, MiB",
     "disk": "Data directory, MiB",
@@ -113,7 +111,7 @@ def main():
 
     with Site(options.out) as site:
         members = [Member(site, name) for name in ("m1", "m2", "m3")]
-        found(members, server(options.server), f"--read-cache-bytes={READ_CACHE_BYTES}")
+        found(members, server(options.server))
         load = kube.Load(kube.ApiServer(site, apiserver, members))
         print(f"under load for {options.minutes} minutes; samples and logs are in {site.out}")
         samples = record(members, options.minutes, site.out / "samples.csv")
