@@ -191,7 +191,7 @@ impl Source for RangeStream {
             let some = Vec::from_iter(rest.by_ref().take(thresholds::ROWS_PER_TURN.get()));
             let Some(last) = some.last() else { break };
             self.query.interval = after(&query.interval, last.key);
-            rows::encode_as(rows::KVS, &some, &mut bytes, &self.shared).await?;
+            rows::encode_as(rows::KVS, &some, rows::Extent::Part, &mut bytes, &self.shared).await?;
             if some.len() == thresholds::ROWS_PER_TURN.get() {
                 tokio::task::yield_now().await;
             }

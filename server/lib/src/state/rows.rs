@@ -135,8 +135,22 @@ pub(super) fn append(field: u8, row: &Row<&Key>, value: &[u8], out: &mut Vec<u8>
     number(LEASE, row.lease.0, out);
 }
 
+/// How much of a response is encoded together.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Extent {
+    Whole,
+    /// A part may have only a few large values, but caching those of every part would flush the cache.
+    Part,
+}
+
 /// Appends any number of rows as the repeated `field`, yielding to other tasks periodically.
-pub async fn encode_as(field: u8, rows: &[Row<&Key>], out: &mut Vec<u8>, shared: &Shared) -> Result<(), RequestError> {
+pub async fn encode_as(
+    field: u8,
+    rows: &[Row<&Key>],
+    extent: Extent,
+    out: &mut Vec<u8>,
+    shared: &Shared,
+) -> Result<(), RequestError> {
     for (fill_number, mut rest) in rows.chunks(thresholds::ROWS_PER_FILL.get()).enumerate() {
         if 0 < fill_number
             && fill_number.is_multiple_of(thresholds::ROWS_PER_TURN.get().div_ceil(thresholds::ROWS_PER_FILL.get()))
@@ -144,14 +158,14 @@ pub async fn encode_as(field: u8, rows: &[Row<&Key>], out: &mut Vec<u8>, shared:
             tokio::task::yield_now().await;
         }
         if thresholds::LARGE_VALUE_BYTES.get() * rest.len() <= rest.iter().map(|row| row.value.len as usize).sum() {
-            Box::pin(append_directly(field, rest, out, shared)).await?;
+            Box::pin(append_directly(field, rest, extent, out, shared)).await?;
             continue;
         }
         while let taken @ 1.. = append_from_memory(field, rest, out, shared) {
             rest = &rest[taken..];
         }
         if are_scattered(rest) {
-            Box::pin(append_directly(field, rest, out, shared)).await?;
+            Box::pin(append_directly(field, rest, extent, out, shared)).await?;
         } else if !rest.is_empty() {
             // Boxed so that this rarely needed future does not increase the size of every call's future.
             Box::pin(append_from_log(field, rest, out, shared)).await?;
@@ -205,6 +219,7 @@ fn append_from_memory(field: u8, rows: &[Row<&Key>], out: &mut Vec<u8>, shared: 
 async fn append_directly(
     field: u8,
     rows: &[Row<&Key>],
+    extent: Extent,
     out: &mut Vec<u8>,
     shared: &Shared,
 ) -> Result<(), RequestError> {
@@ -251,7 +266,8 @@ async fn append_directly(
     }
     shared.values().read_ahead(gaps.iter().map(|(row, _)| &row.value));
     let wanted = Vec::from_iter(gaps.iter().map(|(row, _)| wanted(&row.value)));
-    let purpose = if gaps.len() <= thresholds::CACHED_MISSES.get() { Purpose::List } else { Purpose::PassOn };
+    let are_few = extent == Extent::Whole && gaps.len() <= thresholds::CACHED_MISSES.get();
+    let purpose = if are_few { Purpose::List } else { Purpose::PassOn };
     let gathered = shared.values().gather(&wanted, purpose).await;
     // Some file systems, such as tmpfs and overlayfs, refuse every read that must not wait. All their values arrive here.
     if purpose == Purpose::PassOn {

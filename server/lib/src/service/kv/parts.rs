@@ -30,7 +30,7 @@ use crate::error::RequestError;
 use crate::member::Context;
 use crate::member::budget::{Account, Pool, Reservation};
 use crate::state::layout::{Layout, Span};
-use crate::state::rows::{self, Frame};
+use crate::state::rows::{self, Extent, Frame};
 use crate::state::shared::Shared;
 use crate::state::values::Pin;
 use crate::transport::CallInfo;
@@ -164,7 +164,8 @@ impl Encoder {
             };
             let mut part = self.shared.buffers().take(len);
             loop {
-                if let Err(error) = rows::encode_as(chunk.field, &chunk.rows, &mut part, &self.shared).await {
+                let encoded = rows::encode_as(chunk.field, &chunk.rows, Extent::Part, &mut part, &self.shared).await;
+                if let Err(error) = encoded {
                     slot.send(Err(error));
                     return;
                 }

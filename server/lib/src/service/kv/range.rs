@@ -18,7 +18,7 @@ use crate::metrics::RequestKind;
 use crate::service::middleware::long_reads::ReadPermit;
 use crate::state::from_wire;
 use crate::state::lookup::NoValues;
-use crate::state::rows::{self, Frame};
+use crate::state::rows::{self, Extent, Frame};
 use crate::transport::CallInfo;
 
 /// When a list exceeds this many rows, its vector is grown to hold as many rows of that average size as fit in a
@@ -216,7 +216,7 @@ impl KvService {
         let len = frame.encoded_len() + rows_len;
         let mut bytes = self.shared.buffers().take(len);
         frame.begin(&mut bytes);
-        rows::encode_as(rows::KVS, found, &mut bytes, &self.shared).await?;
+        rows::encode_as(rows::KVS, found, Extent::Whole, &mut bytes, &self.shared).await?;
         frame.end(&mut bytes);
         let body = Body::Whole(self.shared.buffers().lend(bytes), memory);
         Ok(Built { count: frame.count, rows: found.len(), succeeded: true, len, body })

@@ -163,7 +163,7 @@ impl KvService {
                     tokio::task::yield_now().await;
                 }
                 let some = Vec::from_iter(some.iter().map(Row::borrowed));
-                rows::encode_as(*field, &some, &mut bytes, &self.shared).await?;
+                rows::encode_as(*field, &some, rows::Extent::Whole, &mut bytes, &self.shared).await?;
             }
         }
         Ok(self.shared.buffers().lend(bytes))

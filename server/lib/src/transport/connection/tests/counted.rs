@@ -118,6 +118,23 @@ fn no_operation_has_become_a_fifth_dearer() {
     assert!(changed.is_empty(), "{changed:#?}");
 }
 
+/// The counting disk has no page cache, so every value that is not in memory needs the disk.
+#[tokio::test]
+async fn only_a_short_list_caches_large_values_at_their_first_read() {
+    let bench = Bench::start_on(counting, |config| config.limits.whole_list_bytes = 1 << 20).await;
+    let mut client = bench.connect(WIDE);
+    for number in 0..200 {
+        calls(&mut client, "KV/Put", 1, |_| put(number, 48 << 10)).await;
+    }
+    let shared = &bench.rig.shared;
+    let is_cached =
+        |number: &usize| shared.values().recall(&shared.view().get(&key(*number), 0).unwrap().value).is_some();
+    for (keys, cached) in [(100, 0), (3, 3)] {
+        calls(&mut client, "KV/Range", 1, |_| list(keys)).await;
+        assert_eq!((0..100).filter(is_cached).count(), cached, "after a list of {keys} keys");
+    }
+}
+
 /// Wraps a disk so that its operations are counted.
 pub fn counting(disk: Arc<dyn Disk>, counts: Arc<Counts>) -> Arc<dyn Disk> {
     Arc::new(Counting(disk, counts))
