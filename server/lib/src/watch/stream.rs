@@ -3,7 +3,7 @@
 //! - A watcher's first response is `created`, and its last is `canceled`.
 //! - Revisions are delivered complete and in order, without gaps or duplicates. A revision is split only if the client
 //!   enabled fragmentation.
-//! - The stream sends a progress notification only when no events are pending, so it never overtakes an event.
+//! - The stream sends a progress notification only when its watchers have no events pending, so it never overtakes one.
 //! - No backlog is queued for a slow client: responses are built when the transport polls for them. Until then a
 //!   watcher is only a cursor. If compaction passes the cursor, the watcher is canceled and the client is notified.
 //! - Memory is reserved before the history is searched, and before the values of a response are read.
@@ -90,6 +90,19 @@ struct Watching {
     _keys: Reservation,
 }
 
+/// The next round of periodic progress notifications.
+struct ProgressTimer {
+    /// A busy stream compares this with the clock, because it never waits for `sleep`.
+    due: Duration,
+    sleep: BoxFuture<'static, ()>,
+}
+
+impl ProgressTimer {
+    fn start(context: &Context, interval: Duration) -> ProgressTimer {
+        ProgressTimer { due: context.now().saturating_add(interval), sleep: context.timer(interval) }
+    }
+}
+
 /// The watchers of one stream and their pending responses.
 pub struct WatchStream {
     context: Arc<Context>,
@@ -112,7 +125,7 @@ pub struct WatchStream {
     progress_interval: Duration,
     withheld: Withheld,
     /// Started when the first watcher requests progress notifications.
-    progress_timer: Option<BoxFuture<'static, ()>>,
+    progress_timer: Option<ProgressTimer>,
     rest: Option<FastPathState>,
 }
 
@@ -190,6 +203,8 @@ impl WatchStream {
         let delivered = self.deliver().await?;
         if matches!(delivered, Delivered::Nothing) {
             self.rest();
+        } else if self.progress_timer.as_ref().is_some_and(|timer| timer.due <= self.context.now()) {
+            self.progress_due();
         }
         if matches!(delivered, Delivered::Pause) {
             failpoint!(self.context, "watch.catching_up");
@@ -225,7 +240,7 @@ impl WatchStream {
                 return Poll::Ready(());
             }
             let Some(timer) = &mut self.progress_timer else { return Poll::Pending };
-            timer.as_mut().poll(cx).map(|()| self.progress_due())
+            timer.sleep.as_mut().poll(cx).map(|()| self.progress_due())
         })
     }
 
@@ -306,7 +321,7 @@ impl WatchStream {
             _keys,
         }));
         if progress.is_some() {
-            self.progress_timer.get_or_insert_with(|| self.context.timer(self.progress_interval));
+            self.progress_timer.get_or_insert_with(|| ProgressTimer::start(&self.context, self.progress_interval));
         }
         let header = self.header(revision);
         self.queue_response(pb::WatchResponse { header, watch_id: id, created: true, ..Default::default() });
@@ -543,7 +558,7 @@ impl WatchStream {
 
     /// Sends a progress notification to each watcher that has received no events since the last timer tick.
     fn progress_due(&mut self) {
-        self.progress_timer = Some(self.context.timer(self.progress_interval));
+        self.progress_timer = Some(ProgressTimer::start(&self.context, self.progress_interval));
         self.leave_fast_path();
         let mut quiet = Vec::new();
         for watching in self.watching.values_mut() {

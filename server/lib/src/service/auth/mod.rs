@@ -99,7 +99,7 @@ impl AuthService {
         .await
     }
 
-    async fn change(&self, caller: Caller, mut request: pb::InternalRaftRequest) -> Result<Header, Status> {
+    pub(super) async fn change(&self, caller: Caller, mut request: pb::InternalRaftRequest) -> Result<Header, Status> {
         if schema::adds_long_name(&request) {
             return Err(RequestError::RequestTooLarge.into());
         }

@@ -1,6 +1,7 @@
 use std::time::Duration;
 
-use evenkeel_auth::Caller;
+use evenkeel_auth::{Caller, Proof};
+use evenkeel_proto::authpb;
 use futures_core::stream::BoxStream;
 use pb::watch_create_request::FilterType;
 use pb::watch_request::RequestUnion;
@@ -205,6 +206,59 @@ async fn quiet_watches_that_asked_for_it_hear_of_progress() {
         let told = client.next().await;
         assert_eq!((told.watch_id, told.events.len(), told.header.unwrap().revision), (1, 0, 2));
     }
+    rig.stop();
+}
+
+#[tokio::test]
+async fn a_stream_that_is_never_idle_sends_progress_to_its_quiet_watcher() {
+    let rig = Rig::start_with(|config| config.watch_progress_notify_interval = Duration::from_millis(1)).await;
+    let mut client = Client::of(&rig);
+    client.create(watch("busy", "")).await;
+    client.create(pb::WatchCreateRequest { progress_notify: true, ..watch("quiet", "") }).await;
+    let mut told = Vec::new();
+    for _ in 0..4 {
+        put(&rig, "busy", "x").await;
+        tokio::time::sleep(Duration::from_millis(120)).await;
+        let response = client.next().await;
+        told.push((response.watch_id, response.events.is_empty()));
+    }
+    assert_eq!(told, [(0, false), (1, true), (0, false), (1, true)]);
+    rig.stop();
+}
+
+/// Proposes a change of users or roles as the member itself.
+macro_rules! change_auth {
+    ($rig:expr, $field:ident: $request:expr) => {
+        let entry = pb::InternalRaftRequest { $field: Some($request.into()), ..Default::default() };
+        $rig.services.auth.change(Caller::Member, entry).await.expect(stringify!($field));
+    };
+}
+
+/// The test's thread also runs the member, which therefore cannot catch up during `now_or_never`.
+#[tokio::test]
+async fn other_watchers_get_events_while_the_member_catches_up_to_cancel_one() {
+    let rig = Rig::start().await;
+    for name in ["root", "viewer"] {
+        let options = Some(authpb::UserAddOptions { no_password: true });
+        change_auth!(rig, auth_role_add: pb::AuthRoleAddRequest { name: name.into() });
+        change_auth!(rig, auth_user_add: pb::AuthUserAddRequest { name: name.into(), options, ..Default::default() });
+        change_auth!(rig, auth_user_grant_role: pb::AuthUserGrantRoleRequest { user: name.into(), role: name.into() });
+    }
+    change_auth!(rig, auth_enable: pb::AuthEnableRequest {});
+    let [root, viewer] = ["root", "viewer"].map(|name| Caller::User(name.into(), Proof::Certificate));
+    let mut client = Client::of(&rig);
+    for caller in [&viewer, &root] {
+        let request_union = Some(RequestUnion::CreateRequest(watch("a", "")));
+        client.source.stream.request(pb::WatchRequest { request_union }, caller);
+        assert!(client.next().await.created);
+    }
+    rig.services.kv.answer_put(rig::put("a", "x"), root, &Default::default()).await.expect("a put");
+    rig.consensus.read_barrier().await.expect("a read");
+    let at_once = client.next().now_or_never().expect("the stream does not wait");
+    assert_eq!((at_once.watch_id, at_once.events.len()), (1, 1));
+    assert!(client.next().now_or_never().is_none(), "the watcher is canceled only after the member has caught up");
+    let canceled = client.next().await;
+    assert_eq!((canceled.watch_id, canceled.canceled, canceled.events.len()), (0, true, 0));
     rig.stop();
 }
 
