@@ -63,9 +63,10 @@ use pending_writes::PendingWrites;
 use report::PositionReport;
 use spool::Spool;
 
-/// A read index request is retried with a new context if it is not confirmed within this time, or within an election
-/// timeout if that is longer.
-const READ_RETRY: Duration = Duration::from_millis(500);
+/// A read index request is retried with a new context after an election timeout, but within these bounds. A late response
+/// still counts, so a slow network needs no longer wait, and all reads wait for a lost request.
+const READ_RETRY_MIN: Duration = Duration::from_millis(500);
+const READ_RETRY_MAX: Duration = Duration::from_secs(1);
 
 /// The driver's ends of the queues.
 pub struct Queues {
@@ -322,7 +323,7 @@ impl Driver {
             // Covers a leader that was lost and found again within one loop iteration, and an apply task that has caught up.
             self.unpark();
         }
-        let timeout = READ_RETRY.max(self.context.config.election_timeout);
+        let timeout = self.context.config.election_timeout.clamp(READ_RETRY_MIN, READ_RETRY_MAX);
         if let Some(context) = self.reads.retry(now, timeout) {
             self.context.metrics.slow_read_indexes.inc();
             self.raft.step(RaftInput::Read { context });
