@@ -8,8 +8,9 @@ use bytes::Bytes;
 use evenkeel::member::incarnation::Record;
 use evenkeel::restore::forward::RolledForward;
 use evenkeel::state::lookup::NoValues;
-use evenkeel::state::quota::VERSION_BYTES;
+use evenkeel::state::quota::{PUT_OVERHEAD_BYTES, VERSION_BYTES};
 use evenkeel::state::to_wire;
+use evenkeel::util::size;
 use evenkeel_client::raw::{Call, Channel};
 use evenkeel_client::{Code, Permission};
 use evenkeel_mvcc::{Interval, RangeQuery, Row, ValueRef};
@@ -141,23 +142,30 @@ impl Undo<'_> {
         })
     }
 
-    /// Fails if the steps would exhaust the quota, which makes the cluster read-only. Deletions alone never do.
+    /// Fails if the steps would exhaust the quota of the member that responds, which makes the cluster read-only.
     pub async fn require_room(&self, steps: &[Step]) -> Result<Room> {
-        if steps.iter().all(|step| matches!(step.action, Action::Delete | Action::Skip)) {
-            return Ok(Room::Enough);
-        }
-        self.require_bytes(added_bytes(steps)).await
+        self.require_bytes(added_bytes(steps), &Vec::from_iter(steps)).await
     }
 
-    async fn require_bytes(&self, needed: u64) -> Result<Room> {
+    /// `added` is what all remaining steps add, and `next` are the first of them.
+    async fn require_bytes(&self, added: u64, next: &[&Step]) -> Result<Room> {
+        let puts = next.iter().filter(|step| !matches!(step.action, Action::Delete | Action::Skip)).count();
+        mutant!(self.mutants, UndoDeletesPastQuota, when puts == 0 => return Ok(Room::Enough));
+        // A member admits a transaction only if there is room for more than it finally stores.
+        let needed = added + PUT_OVERHEAD_BYTES * puts.min(BATCH_MAX.0) as u64;
+        mutant!(self.mutants, UndoFillsQuota => let needed = added);
         let call = Call::read("/etcdserverpb.Maintenance/Status");
         let status: pb::StatusResponse = match self.channel.unary(&call, &pb::StatusRequest {}).await {
             Err(error) if error.code() == Code::PermissionDenied => return Ok(Room::Unknown),
             status => status?,
         };
         if status.errors.iter().any(|alarm| alarm.contains(pb::AlarmType::Nospace.as_str_name())) {
+            // The alarm allows deletions, and they are the first step towards more room.
+            if puts == 0 {
+                return Ok(Room::Enough);
+            }
             return Err(Error::Refused(
-                "the cluster has a NOSPACE alarm. Compact it or raise --quota-backend-bytes, run `etcdctl alarm disarm`, and repeat the undo"
+                "the cluster has a NOSPACE alarm. Compact it or raise --quota-backend-bytes on all members, run `etcdctl alarm disarm`, and repeat the undo"
                     .into(),
             ));
         }
@@ -172,13 +180,12 @@ impl Undo<'_> {
             return Ok(Room::Enough);
         }
         let revision = status.header.unwrap_or_default().revision;
-        let megabytes = |bytes| bytes as f64 / 1e6;
         Err(Error::Refused(format!(
-            "the undo needs {:.1} MB, but the quota leaves only {:.1} MB, and a full quota makes the cluster read-only. Deleted \
-             values count until a compaction. Run `etcdctl compact {revision}`, and repeat the undo. If that is not enough, raise \
-             --quota-backend-bytes, or undo a part of the prefix at a time and compact in between",
-            megabytes(needed),
-            megabytes(room)
+            "the undo needs {}, but the quota leaves only {}, and a full quota makes the cluster read-only. Raise \
+             --quota-backend-bytes on all members, or undo a part of the prefix at a time and compact in between. If old or deleted \
+             values use much of the quota, `etcdctl compact {revision}` may be enough",
+            size(needed),
+            size(room)
         )))
     }
 
@@ -270,9 +277,7 @@ impl Undo<'_> {
         let mut remaining = added_bytes(steps.iter().copied());
         for some in steps.chunks(BATCHES_PER_QUOTA_CHECK * BATCH_MAX.0) {
             // Other clients use the quota too, also while the preview waits for its confirmation.
-            if some.iter().any(|step| step.action != Action::Delete) {
-                self.require_bytes(remaining).await?;
-            }
+            self.require_bytes(remaining, some).await?;
             self.write(some, steps.len(), left).await?;
             remaining -= added_bytes(some.iter().copied());
         }

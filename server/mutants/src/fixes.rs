@@ -37,6 +37,10 @@ macro_rules! before_fixes { ($($first:tt)*) => { crate::known::after_known_bugs!
         "a leader that receives no proposals stays, because a follower under steady load never reports them as pending";
     LeaderIgnoresHiddenVoter = 282, "leader-ignores-hidden-voter", Own,
         "a leader that cannot serve one follower stays, because it takes another for dead that only this follower reaches";
+    UndoFillsQuota = 283, "undo-fills-quota", Own,
+        "an undo that just fits into the quota raises the NOSPACE alarm, because a member admits a put only with room to spare";
+    UndoDeletesPastQuota = 284, "undo-deletes-past-quota", Own,
+        "an undo that only deletes keys raises the NOSPACE alarm, because deletions use quota too";
     BenignSmallBatches = 54, "benign-small-batches", Benign,
         "a group commit omits the one pending write that is queued behind it";
     BenignExtraHeartbeat = 55, "benign-extra-heartbeat", Benign,

@@ -11,14 +11,18 @@ use std::ffi::OsString;
 use std::io::IsTerminal;
 use std::time::Duration;
 
+use evenkeel::util::size;
 use evenkeel_archive::undo::{self, Action, Lineage, Room, Step};
 use evenkeel_archive::{Error, Result};
 use evenkeel_cli::cli::connection::{Connection, Login};
 use evenkeel_cli::cli::table::printable;
+use futures_util::future::try_join_all;
 
 use super::{Source, When, describe, print};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long a member that may be down can delay the check of the quotas.
+const MEMBER_TIMEOUT: Duration = Duration::from_secs(2);
 /// The keys of each action that a terminal shows. A longer list would push the few keys of another action out of view.
 const PREVIEW_KEYS_MAX: usize = 20;
 
@@ -99,6 +103,19 @@ async fn is_confirmed() -> bool {
     matches!(answer, Ok(Some(Ok(line))) if ["y", "yes"].contains(&&*line.trim().to_lowercase()))
 }
 
+/// Checks the quota of every endpoint that responds. Quotas differ while they are being raised, and any member raises the alarm.
+async fn require_room(undo: &undo::Undo<'_>, steps: &[Step]) -> Result<Room> {
+    let check = async |endpoint: String| {
+        let at_member = undo::Undo { channel: &undo.channel.at(&endpoint), ..*undo };
+        match tokio::time::timeout(MEMBER_TIMEOUT, at_member.require_room(steps)).await {
+            Ok(Err(refusal @ Error::Refused(_))) => Err(refusal),
+            _ => Ok(()),
+        }
+    };
+    try_join_all(undo.channel.endpoints().into_iter().map(check)).await?;
+    undo.require_room(steps).await
+}
+
 impl Undo {
     pub async fn run(self) -> Result<()> {
         let prefix = self.prefix.as_encoded_bytes();
@@ -150,8 +167,8 @@ impl Undo {
         }
         let again = format!("--timeline {} --revision {}", timeline.id, point.revision);
         print(&format!("This puts {prefix} back to {}. To repeat it, use {again}.", describe(point)));
-        print(&format!("It adds {:.1} MB to the store.", undo::added_bytes(&steps) as f64 / 1e6));
-        if undo.require_room(&steps).await? == Room::Unknown {
+        print(&format!("It adds {} to the store.", size(undo::added_bytes(&steps))));
+        if require_room(&undo, &steps).await? == Room::Unknown {
             eprintln!(
                 "Warning: the cluster does not tell this user its quota. Make sure that there is room for that much, because a full \
                  quota makes the cluster read-only."
@@ -160,8 +177,11 @@ impl Undo {
         if self.dry_run {
             return Ok(());
         }
-        if !self.yes && !is_confirmed().await {
-            return Err(Error::Refused("nothing was changed; answer y, or add --yes".into()));
+        if !self.yes {
+            if !is_confirmed().await {
+                return Err(Error::Refused("nothing was changed; answer y, or add --yes".into()));
+            }
+            require_room(&undo, &steps).await?;
         }
         let mut left = Vec::new();
         let mut unfinished = Unfinished(Some(&again));

@@ -11,7 +11,7 @@ use prost::Message;
 use super::published::Published;
 
 /// The cost of a put in addition to its key and value, as in etcd.
-const PUT_OVERHEAD_BYTES: u64 = 256;
+pub const PUT_OVERHEAD_BYTES: u64 = 256;
 /// The cost of a lease, as in etcd.
 const LEASE_BYTES: u64 = 64;
 /// The cost of a stored version in addition to its key and value. This is its minimum size in memory.

@@ -30,6 +30,8 @@ pub struct Environment {
     pub faults_until: Duration,
     pub outage_until: Mutex<Duration>,
     pub objects: Mutex<BTreeMap<String, Bytes>>,
+    /// When the last upload of each object began.
+    pub uploads: Mutex<BTreeMap<String, Duration>>,
     /// Every read of this object fails, until it is written again.
     pub unreadable: Mutex<Option<String>>,
     /// While the faults last, an upload takes this long for each of its parts.
@@ -48,6 +50,7 @@ impl Environment {
             faults_until: Duration::ZERO,
             outage_until: Mutex::default(),
             objects: Mutex::default(),
+            uploads: Mutex::default(),
             unreadable: Mutex::default(),
             part_delay: Duration::ZERO,
             is_encrypted,
@@ -93,6 +96,7 @@ impl Environment {
 #[tonic::async_trait]
 impl Storage for Environment {
     async fn put(&self, name: &str, parts: BoxStream<'_, Result<Bytes>>) -> Result<()> {
+        self.uploads.lock().expect("one thread").insert(name.to_owned(), self.time.now());
         let slowly = async |part| {
             if !self.part_delay.is_zero() && self.time.now() < self.faults_until {
                 self.time.sleep(self.part_delay).await;

@@ -289,19 +289,23 @@ impl Trial<'_> {
         }
         let states = self.states.lock().expect("one thread");
         let first_applied = |index| states.range((index, 0)..(index + 1, 0)).map(|(_, state)| state.1).min();
-        let is_early = |end: &Point| first_applied(end.index).is_some_and(|applied| self.is_before(end.time, applied));
-        let ends = timeline.all(Kind::Changes).map(|segment| segment.end);
-        match ends.filter(|end| self.committed_before < end.index).find(is_early) {
-            Some(end) => Err(format!("a segment ends at {end:?}, before any member had applied that").into()),
+        let is_early = |segment: &Object| {
+            let Some(applied) = first_applied(segment.end.index) else { return false };
+            true_time(segment.end.time) + self.age_error(segment, applied) < applied
+        };
+        match timeline.all(Kind::Changes).filter(|it| self.committed_before < it.end.index).find(is_early) {
+            Some(Object { end, .. }) => {
+                Err(format!("a segment ends at {end:?}, before any member had applied that").into())
+            }
             None => Ok(()),
         }
     }
 
-    /// Whether the agent's `time` is before a change was `applied`. A member with a fast clock overstates the age of a change.
-    fn is_before(&self, time: u64, applied: Duration) -> bool {
+    /// By how much the fastest member's clock overstates the age of a change that is read for `segment`.
+    fn age_error(&self, segment: &Object, applied: Duration) -> Duration {
         let fastest = self.nemesis.cluster.machines().iter().map(|machine| machine.drift).fold(0.0, f64::max);
-        let age_max = self.env.time.now().saturating_sub(applied);
-        true_time(time) + age_max.mul_f64(fastest) < applied
+        let read = self.env.uploads.lock().expect("one thread")[&segment.name()];
+        read.saturating_sub(applied).mul_f64(fastest)
     }
 
     fn clock_drift(&self) -> Option<Cause> {
@@ -359,7 +363,7 @@ impl Trial<'_> {
                 let is_exact = !reader.is_inexact && !is_last && !was_rolled_back && self.env.jumps.is_empty();
                 let is_timed = self.nemesis.run_log.judges("backup: restored time", self.clock_drift());
                 is_exact && all_at(point.index + 1, &|it| it.1 + LATENESS_MAX < true_time(time))
-                    || is_timed && !is_first && all_at(point.index, &|it| self.is_before(time, it.1))
+                    || is_timed && !is_first && all_at(point.index, &|it| true_time(time) < it.1)
             }
             _ => false,
         };

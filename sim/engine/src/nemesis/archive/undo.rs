@@ -9,7 +9,9 @@ use evenkeel::config::Config;
 use evenkeel::env::NoopObserver;
 use evenkeel::restore::forward::RolledForward;
 use evenkeel::restore::{Options, restore};
-use evenkeel_archive::undo::{Lineage, Undo};
+use evenkeel::state::quota::{PUT_OVERHEAD_BYTES, used_bytes};
+use evenkeel_archive::Error;
+use evenkeel_archive::undo::{Lineage, Undo, added_bytes};
 use evenkeel_check::{MemberId, Observation};
 use evenkeel_client::raw::Channel;
 use evenkeel_client::{Client, GetOptions};
@@ -31,6 +33,10 @@ const CONCURRENT: &[u8] = b"written after the preview";
 /// The first attempt is interrupted within this time.
 const INTERRUPTION_MAX: Duration = Duration::from_millis(4);
 
+/// The share of undos whose cluster has at most `ROOM_BYTES_MAX` of its quota left.
+const SMALL_QUOTA_SHARE: f64 = 0.25;
+const ROOM_BYTES_MAX: u64 = 6_000;
+
 struct Member {
     id: NodeId,
     config: Config,
@@ -47,15 +53,21 @@ impl Trial<'_> {
     pub(super) async fn undo(&self, id: &str, live: &RolledForward, earlier: &RolledForward) -> Verdict {
         let side = SideCluster::new(self.nemesis, id).await;
         let verdict = async {
-            let member = self.start(&side, live).await?;
-            self.undo_prefix(&side, &member, &live.state.store, earlier).await
+            let store = &live.state.store;
+            if self.nemesis.chance("undo quota", SMALL_QUOTA_SHARE) {
+                let room = 1 + self.env.draws.below(self.env.draws.label("undo room"), ROOM_BYTES_MAX);
+                let member = self.start(&side, live, Some(used_bytes(store) + room)).await?;
+                return self.undo_within_quota(&side, &member, room, earlier).await;
+            }
+            let member = self.start(&side, live, None).await?;
+            self.undo_prefix(&side, &member, store, earlier).await
         };
         let verdict = verdict.await;
         side.kill_all();
         verdict
     }
 
-    async fn start(&self, side: &SideCluster<'_>, live: &RolledForward) -> Verdict<Member> {
+    async fn start(&self, side: &SideCluster<'_>, live: &RolledForward, quota: Option<u64>) -> Verdict<Member> {
         let mut snapshot = live.snapshot_file().await?;
         let mut file = Vec::new();
         let run_log = &self.nemesis.run_log;
@@ -65,6 +77,7 @@ impl Trial<'_> {
         let mut config = side.config(MACHINES[0]);
         let disk = SimDisk::new("undo", &self.env.draws, QUICK_DISK);
         config.initial_cluster.truncate(1);
+        config.quota_backend_bytes = quota.or(config.quota_backend_bytes);
         let made = restore(&config, &disk.mount(), &Bytes::from(file), Options::default()).await?;
         let observer = Arc::new(Comparison { source: Contents::of_state(&live.state), run_log: run_log.clone() });
         side.add(MACHINES[0], NodeId(made.ids.member));
@@ -96,6 +109,36 @@ impl Trial<'_> {
             }
         }
         Ok(())
+    }
+
+    /// An undo must never make the cluster read-only, and may refuse only if `room` is tight.
+    async fn undo_within_quota(
+        &self,
+        side: &SideCluster<'_>,
+        member: &Member,
+        room: u64,
+        earlier: &RolledForward,
+    ) -> Verdict {
+        self.disturb(side, member).await?;
+        let channel = &Channel::pinned(&client_url(MACHINES[0]), side.client_options(Some(ROOT)));
+        let client = Client::from(channel.clone());
+        let mutants = member.config.mutants;
+        let undo = Undo { channel, earlier, host: &*self.env, only_deleted: false, detaches: true, mutants };
+        let first_bytes = earlier.state.store.borrowed_versions().filter_map(|version| version.key.first().copied());
+        let prefix = self.env.pick(&Vec::from_iter(first_bytes)).unwrap_or(b'k');
+        let steps = undo.plan(&[prefix]).await?.0;
+        let reserve = member.config.quota_backend_bytes.unwrap_or(0) / 50;
+        let is_tight = room < added_bytes(&steps) + PUT_OVERHEAD_BYTES * steps.len() as u64 + reserve;
+        let outcome = undo.apply(&steps, &mut Vec::new()).await;
+        if !client.status().await?.errors().is_empty() {
+            return Err(
+                format!("an undo of {} keys has exhausted the last {room} bytes of the quota", steps.len()).into()
+            );
+        }
+        match outcome {
+            Err(Error::Refused(_)) if is_tight => Ok(()),
+            outcome => Ok(outcome?),
+        }
     }
 
     async fn undo_prefix(
