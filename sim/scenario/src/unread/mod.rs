@@ -5,7 +5,9 @@
 //!
 //! - [`params`] checks the matrix parameters, and the conditions that select cells.
 //! - [`keys`] checks the keys of `[cluster]`, `[run]`, clients and steps.
+//! - [`conditions`] checks that triggers and conditions can become true.
 
+mod conditions;
 mod keys;
 mod params;
 
@@ -22,9 +24,11 @@ impl Scenario {
         }
         let mut found = Findings { scenario: self, root: &self.root, warnings: Vec::new() };
         keys::check(&mut found);
+        conditions::check(&mut found);
         for variant in &self.variants {
             let mut theirs = Findings { scenario: variant, root: &variant.root, warnings: Vec::new() };
             keys::check(&mut theirs);
+            conditions::check(&mut theirs);
             found.warnings.retain(|warning| theirs.warnings.contains(warning));
         }
         params::check(&mut found);

@@ -39,6 +39,21 @@ fn a_matrix_parameter_must_change_the_runs() {
 }
 
 #[test]
+fn a_condition_must_be_able_to_become_true() {
+    check("expect = [{ id = 'e', never = \"role(n1) == @\" }]", "leader", "'leader'", "write 'leader' in quotes");
+    check("step = [{ when = \"@ != role(n1)\", do = 'quiesce' }]", "leader", "'leader'", "write 'leader' in quotes");
+    check("run.for = '6s'\nstep = [{ at = '@', do = 'quiesce' }]", "7s..9s", "5s..9s", "the run ends before this step");
+    for waits in [
+        "[[expect]]\nid = 'e'\nwithin = '1s'\nafter = 's.done'\nthat = 'leader'",
+        "[[expect]]\nid = 'e'\nat_end = 'count(s.rejected) == 0'",
+        "[[step]]\nafter = 's.done'\ndo = 'quiesce'",
+    ] {
+        let file = format!("[[step]]\nid = 's'\nat = '1s'\n@\n{waits}");
+        check(&file, "do = 'cut'\nlink = 'n1 -> n2'", "do = 'defrag'\nnode = 'n1'", "because `cut` sends no request");
+    }
+}
+
+#[test]
 fn a_file_of_an_earlier_release_may_use_the_name_of_a_flag_freely() {
     const IDLE: &str = "`election_timeout` does not set the server's flag";
     check("matrix.election_timeout = [@]", "'short', 'long'", "'1s', '30s'", IDLE);
