@@ -153,7 +153,7 @@ const MEMBER: &[Flag] = &[
     flag("backend-batch-limit", Int, "0", Noop(BBOLT), "Maximum number of operations before etcd commits a backend transaction."),
     flag("max-txn-ops", Uint, "128", Used, "Maximum number of operations in each list (compare, success, failure) of a transaction."),
     flag("max-request-bytes", Uint, "1572864", Used, "Maximum size of a client request, in bytes."),
-    flag("max-concurrent-streams", Uint, "4294967295", Used, "Maximum number of concurrent HTTP/2 streams on one client connection."),
+    flag("max-concurrent-streams", Uint, "4294967295", Used, "Maximum number of concurrent HTTP/2 streams on one client connection. At most 2,097,152 take effect."),
     flag("grpc-keepalive-min-time", Duration, "5s", Noop("there is no minimum interval; only ping floods are limited"), "Minimum interval between keepalive pings from a client."),
     flag("grpc-keepalive-interval", Duration, "2h", Used, "Interval at which the server pings idle client connections. 0 means 2h."),
     flag("grpc-keepalive-timeout", Duration, "20s", Used, "Time to wait for the response to a keepalive ping before closing the client connection."),
@@ -307,8 +307,8 @@ const LIMITS: &[Flag] = &[
 
 #[rustfmt::skip]
 const UNSAFE: &[Flag] = &[
-    flag("force-new-cluster", Bool, "false", Used, "Force a new single-member cluster from this member's data. Use it only after permanent quorum loss. Every start with this flag removes all other members, so remove the flag afterwards. It is refused while the other members have a leader."),
-    flag("force-new-cluster-unchecked", Bool, "false", Own, "Apply --force-new-cluster even if the other members have a leader or have been recovered already. The members of the old cluster stop when they reach this one."),
+    flag("force-new-cluster", Bool, "false", Used, "Force a new single-member cluster from this member's data. Use it only after permanent quorum loss. Every start with this flag removes all other members, so remove the flag afterwards. It is refused while a quorum of the other members responds."),
+    flag("force-new-cluster-unchecked", Bool, "false", Own, "Apply --force-new-cluster even if a quorum of the other members responds, or they have been recovered already. The members of the old cluster stop when they reach this one."),
     flag("unsafe-no-fsync", Bool, "false", Used, "Disable fsync. Acknowledged writes can then be lost in a power failure."),
 ];
 
