@@ -26,6 +26,21 @@
 //!
 //! Members with an unknown incarnation already refuse those that release 0.4.0 or later has bootstrapped, restored or
 //! forced. A rollback and an export keep the incarnation.
+//!
+//! `docs/mistakes.md` lists what the rules cannot prevent. These cases are rarer:
+//!
+//! - An empty member whose flags name no peer listens for only 350 ms if it advertises the loopback address that it listens
+//!   on, without TLS.
+//! - A restore refuses the old members without stopping them if its file comes from etcd, from a release before 0.4.0, or
+//!   from before the cluster's last restore or forced recovery.
+//! - A restored member does not wait for the old cluster if its machine joined after the file was saved, or if the only old
+//!   members that it reaches have missed a `member update`. Nor does one with restored peers, if neither the file nor its flags
+//!   name a running old member.
+//! - If a started member is updated to the URL of a running rehearsal, a member that restarts before the move takes the
+//!   rehearsal for a recovery, and stops.
+//! - Members that restore the same file with the same flags form one incarnation, unless a peer knows an earlier directory of
+//!   one of them.
+//! - A backup that is copied over a directory counts as a rollback if it replaces every file.
 
 pub mod address;
 pub mod empty;
