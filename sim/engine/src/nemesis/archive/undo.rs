@@ -57,7 +57,7 @@ impl Trial<'_> {
             if self.nemesis.chance("undo quota", SMALL_QUOTA_SHARE) {
                 let room = 1 + self.env.draws.below(self.env.draws.label("undo room"), ROOM_BYTES_MAX);
                 let member = self.start(&side, live, Some(used_bytes(store) + room)).await?;
-                return self.undo_within_quota(&side, &member, room, earlier).await;
+                return self.undo_within_quota(&side, &member, earlier).await;
             }
             let member = self.start(&side, live, None).await?;
             self.undo_prefix(&side, &member, store, earlier).await
@@ -111,14 +111,8 @@ impl Trial<'_> {
         Ok(())
     }
 
-    /// An undo must never make the cluster read-only, and may refuse only if `room` is tight.
-    async fn undo_within_quota(
-        &self,
-        side: &SideCluster<'_>,
-        member: &Member,
-        room: u64,
-        earlier: &RolledForward,
-    ) -> Verdict {
+    /// An undo must never make the cluster read-only, and may refuse only if the room is tight.
+    async fn undo_within_quota(&self, side: &SideCluster<'_>, member: &Member, earlier: &RolledForward) -> Verdict {
         self.disturb(side, member).await?;
         let channel = &Channel::pinned(&client_url(MACHINES[0]), side.client_options(Some(ROOT)));
         let client = Client::from(channel.clone());
@@ -127,14 +121,17 @@ impl Trial<'_> {
         let first_bytes = earlier.state.store.borrowed_versions().filter_map(|version| version.key.first().copied());
         let prefix = self.env.pick(&Vec::from_iter(first_bytes)).unwrap_or(b'k');
         let steps = undo.plan(&[prefix]).await?.0;
-        let reserve = member.config.quota_backend_bytes.unwrap_or(0) / 50;
-        let is_tight = room < added_bytes(&steps) + PUT_OVERHEAD_BYTES * steps.len() as u64 + reserve;
+        // The restored store need not have exactly the size of its source.
+        let before = client.status().await?;
         let outcome = undo.apply(&steps, &mut Vec::new()).await;
-        if !client.status().await?.errors().is_empty() {
+        let quota = member.config.quota_backend_bytes.expect("the member has a quota");
+        let room = quota.saturating_sub(before.raft_used_db_size() as u64);
+        if client.status().await?.errors() != before.errors() {
             return Err(
                 format!("an undo of {} keys has exhausted the last {room} bytes of the quota", steps.len()).into()
             );
         }
+        let is_tight = room < added_bytes(&steps) + PUT_OVERHEAD_BYTES * steps.len() as u64 + quota / 50;
         match outcome {
             Err(Error::Refused(_)) if is_tight => Ok(()),
             outcome => Ok(outcome?),
