@@ -41,6 +41,8 @@ macro_rules! before_fixes { ($($first:tt)*) => { crate::known::after_known_bugs!
         "an undo that just fits into the quota raises the NOSPACE alarm, because a member admits a put only with room to spare";
     UndoDeletesPastQuota = 284, "undo-deletes-past-quota", Own,
         "an undo that only deletes keys raises the NOSPACE alarm, because deletions use quota too";
+    FounderYieldsWithEntries = 285, "founder-yields-with-entries", Own,
+        "a founder stops and says that its directory counts as empty, although it has stored entries since it asked its peers";
     BenignSmallBatches = 54, "benign-small-batches", Benign,
         "a group commit omits the one pending write that is queued behind it";
     BenignExtraHeartbeat = 55, "benign-extra-heartbeat", Benign,

@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use evenkeel_history::Refusal;
 use evenkeel_history::peer::{self, Member, Response};
 use evenkeel_history::table::{self, Reaction};
 use evenkeel_proto::peer::QueryAnswer;
@@ -27,6 +28,14 @@ const SILENT_ELECTIONS: u32 = 2;
 /// Together with the timeout of a query, this limits the queries in flight.
 const INTERVAL_MIN: Duration = Duration::from_millis(500);
 
+/// The decision of a blank founder to stop. Entries can arrive during a query, so the next tick confirms it.
+#[derive(Default)]
+struct Yielding {
+    /// The member's last index before the query, and the URL and the record of the peer.
+    decision: Mutex<Option<(u64, String, Record)>>,
+    is_pending: AtomicBool,
+}
+
 /// Decides when to ask whom.
 #[derive(Default)]
 pub struct PeerCheck {
@@ -39,6 +48,7 @@ pub struct PeerCheck {
     /// The last index with which this founder has chosen the other side, and its record there.
     chosen: Arc<Mutex<Option<(u64, Record)>>>,
     is_moving: Arc<AtomicBool>,
+    yielding: Arc<Yielding>,
     logged_members: query::LoggedMembers,
     updates: Arc<Mutex<Updates>>,
 }
@@ -81,6 +91,7 @@ struct Round {
     urls: Arc<[String]>,
     members: Arc<[pb::Member]>,
     updates: Arc<Mutex<Updates>>,
+    yielding: Arc<Yielding>,
 }
 
 impl PeerCheck {
@@ -112,6 +123,7 @@ impl PeerCheck {
         self.heard.retain(|_, at| now < *at + interval);
         self.record_earlier_peers(context, shared);
         self.move_if_still_blank(context, raft);
+        self.yield_if_still_blank(context, raft);
         self.updates.lock().expect("not poisoned").refresh(roster);
         // A new member is querying its peers already.
         if now < *self.next.get_or_insert(if first_start.is_done() { now } else { now + interval / 2 }) {
@@ -157,6 +169,7 @@ impl PeerCheck {
             urls: shared.published().peer_urls(),
             members: self.logged_members.get(raft, shared),
             updates: self.updates.clone(),
+            yielding: self.yielding.clone(),
         };
         let chosen = self.chosen.clone();
         tokio::spawn(async move {
@@ -174,9 +187,24 @@ impl PeerCheck {
         });
     }
 
-    /// Whether this member is changing sides. It must stay blank, so it takes no part in Raft meanwhile.
-    pub fn is_moving(&self) -> bool {
-        self.is_moving.load(Ordering::Relaxed)
+    /// Whether this member is changing sides or giving up its directory. It takes no part in Raft meanwhile.
+    pub fn must_stay_blank(&self) -> bool {
+        self.is_moving.load(Ordering::Relaxed) || self.yielding.is_pending.load(Ordering::Relaxed)
+    }
+
+    fn yield_if_still_blank(&mut self, context: &Arc<Context>, raft: &Raft) {
+        let Some((index, url, theirs)) = self.yielding.decision.lock().expect("not poisoned").take() else { return };
+        let has_entries = index != end(raft).index.0;
+        // A leader may have sent a snapshot that is not installed yet.
+        let is_blank = !has_entries && raft.soft_state().leader.is_none();
+        self.yielding.is_pending.store(is_blank, Ordering::Relaxed);
+        if is_blank {
+            let context = context.clone();
+            tokio::spawn(async move { yield_to(&context, &url, &theirs, &Refusal::Abandoned).await });
+        } else if has_entries {
+            // The same response may stop a member with entries for another reason.
+            self.next = Some(Duration::ZERO);
+        }
     }
 
     fn move_if_still_blank(&self, context: &Arc<Context>, raft: &Raft) {
@@ -209,6 +237,11 @@ impl PeerCheck {
             }
         }
     }
+}
+
+async fn yield_to(context: &Context, url: &str, theirs: &Record, reason: &Refusal) {
+    tracing::error!(url, remote_incarnation = %theirs, "a peer has taken the place of this member's cluster");
+    incarnation::stop_for(context, theirs, reason).await;
 }
 
 fn with_founder(context: &Context, record: Record) -> Record {
@@ -267,8 +300,15 @@ impl Round {
             (Reaction::Report, Some(theirs)) => incarnation::report_mismatch(context, answer.from, theirs),
             (Reaction::Yield(reason), Some(theirs)) => {
                 incarnation::report_mismatch(context, answer.from, theirs);
-                tracing::error!(url, remote_incarnation = %theirs, "a peer has taken the place of this member's cluster");
-                incarnation::stop_for(context, theirs, &reason).await;
+                let is_blank = matches!(reason, Refusal::Abandoned);
+                mutant!(context.config.mutants, FounderYieldsWithEntries, when is_blank => let is_blank = false);
+                if is_blank {
+                    self.yielding.is_pending.store(true, Ordering::Relaxed);
+                    let decision = (self.end.index.0, url.to_owned(), theirs.clone());
+                    *self.yielding.decision.lock().expect("not poisoned") = Some(decision);
+                } else {
+                    yield_to(context, url, theirs, &reason).await;
+                }
             }
             (Reaction::Continue, _) | (_, None) => {}
         }

@@ -393,7 +393,7 @@ impl Driver {
 
     /// Whether this member may vote, campaign and accept entries.
     fn takes_part(&self) -> bool {
-        self.first_start.is_done() && !self.peer_check.is_moving()
+        self.first_start.is_done() && !self.peer_check.must_stay_blank()
     }
 
     fn check_peers(&mut self) {
