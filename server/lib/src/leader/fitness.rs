@@ -53,10 +53,10 @@ pub async fn measure(
     }
 }
 
-fn is_relayed(context: &Context, peer: u64) -> bool {
-    let is_relayed = context.links().is_some_and(|links| links.routes().contains_key(&NodeId(peer)));
-    mutant!(context.config.mutants, BriefRouteCounts, when is_relayed => return false);
-    is_relayed
+fn is_unsteady(context: &Context, peer: u64) -> bool {
+    let is_unsteady = context.links().is_some_and(|links| links.is_unsteady(NodeId(peer)));
+    mutant!(context.config.mutants, BriefRouteCounts, when is_unsteady => return false);
+    is_unsteady
 }
 
 async fn carries_large_requests(context: &Context, rpcs: &PeerRpcs, peer: u64) -> bool {
@@ -81,8 +81,8 @@ async fn mean_round_trip(context: &Context, rpcs: &PeerRpcs, peer: u64) -> Optio
         while results.len() < REQUESTS_MAX && context.now() < end {
             let next = context.now() + pause;
             results.push(round_trip(timeout).await.unwrap_or(context.request_timeout()));
-            // A route around a lossy link comes and goes, so a quick series could see only a good moment.
-            if is_relayed(context, peer) && context.now() < next {
+            // A quick series could see only a good moment of a link that flaps, or of the route around a lossy one.
+            if is_unsteady(context, peer) && context.now() < next {
                 context.timer(next.saturating_sub(context.now())).await;
             }
         }

@@ -38,6 +38,8 @@ const PROBE_TICKS_MIN: u32 = 2;
 const PROBE_REPORT_BYTES: usize = 84;
 /// The time to live of a report, in probe intervals. Each member on its way may hold it for one interval.
 const REPORT_INTERVALS: u32 = 10;
+/// A link counts as unsteady for this many probe intervals after it was last broken.
+const UNSTEADY_INTERVALS: u32 = 50;
 /// The longest probe interval that is accepted from a peer, which is that of the longest election timeout.
 const INTERVAL_MS_MAX: u32 = 25_000;
 
@@ -54,6 +56,8 @@ struct Peer {
     probe_ticks: u32,
     /// The ticks since it was last sent a probe, or a heartbeat in its place.
     idle_ticks: u32,
+    /// For how many more ticks its link counts as unsteady.
+    unsteady_ticks: u32,
     supports_relaying: Option<bool>,
 }
 
@@ -116,6 +120,11 @@ impl Links {
     /// The routes to the peers that cannot be reached directly.
     pub fn routes(&self) -> &Routes {
         &self.routes
+    }
+
+    /// Whether the link to `peer` is relayed, or has recently been broken.
+    pub fn is_unsteady(&self, peer: NodeId) -> bool {
+        self.routes.contains_key(&peer) || self.peers.get(&peer).is_some_and(|peer| 0 < peer.unsteady_ticks)
     }
 
     /// The members that are known to run without support for relaying.
@@ -214,10 +223,13 @@ impl Links {
         own.ttl_ms = REPORT_INTERVALS * self.probe_ticks * self.tick_ms;
         for (id, peer) in &mut self.peers {
             peer.silent_ticks = peer.silent_ticks.saturating_add(1);
+            peer.unsteady_ticks = peer.unsteady_ticks.saturating_sub(1);
             if peer.supports_relaying == Some(false) {
                 own.objectors.push(id.0);
             } else if peer.silent_ticks <= 2 * peer.probe_ticks.max(self.probe_ticks) + 1 {
                 own.heard.push(id.0);
+            } else {
+                peer.unsteady_ticks = UNSTEADY_INTERVALS * self.probe_ticks;
             }
         }
         own.misses_members = own.heard.len() < self.peers.len();

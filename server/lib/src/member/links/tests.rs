@@ -221,3 +221,17 @@ fn probes_cannot_make_the_table_grow_without_limit() {
     (0..REPORT_INTERVALS * INTERVAL_MS_MAX / links.tick_ms).for_each(|_| drop(links.tick(None)));
     assert!(links.reports.is_empty() && links.own.misses_members);
 }
+
+#[test]
+fn a_link_is_unsteady_until_it_has_worked_for_ten_seconds() {
+    let mut cluster = Cluster::new(3);
+    let mut unsteady_after = |cut: &[(usize, usize)], ticks| {
+        cluster.cut = cut.iter().copied().collect();
+        cluster.run(ticks);
+        [0, 2].map(|peer| cluster.members[1].is_unsteady(id(peer)))
+    };
+    assert_eq!(unsteady_after(&[], 20), [false, false]);
+    assert_eq!(unsteady_after(&[(2, 1), (2, 0)], 7), [false, true]);
+    assert_eq!(unsteady_after(&[], 90), [false, true]);
+    assert_eq!(unsteady_after(&[], 20), [false, false]);
+}
