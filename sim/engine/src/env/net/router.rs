@@ -363,7 +363,8 @@ impl Router {
         self.link(from, to).least_delay()
     }
 
-    /// Returns whether a link drops some of heartbeats, reads and peer RPCs, although they are small and share a connection.
+    /// Returns whether a link drops some of heartbeats, reads and peer RPCs, although they are small and share a connection,
+    /// or delays other messages more than heartbeats.
     pub fn loses_small_requests(&mut self, from: NodeId, to: NodeId) -> bool {
         self.link(from, to).loses_small_requests()
     }
