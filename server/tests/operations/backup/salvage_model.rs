@@ -237,7 +237,8 @@ async fn saved(salvaged: &Salvaged) -> (Keys, bool) {
 
 #[tokio::test]
 async fn the_report_accounts_for_every_difference_from_the_model() {
-    for seed in 0..std::env::var("SALVAGE_SEEDS").map_or(4, |seeds| seeds.parse().unwrap()) {
+    // With seed 136, a corrupt block has only an earlier version of a key, whose value is lost.
+    for seed in (0..std::env::var("SALVAGE_SEEDS").map_or(4, |seeds| seeds.parse().unwrap())).chain([136]) {
         let chance = &mut Chance::new(seed);
         let history = History::random(seed, chance).await;
         let expected = history.past.last().unwrap();
@@ -276,7 +277,9 @@ async fn the_report_accounts_for_every_difference_from_the_model() {
                 let is_readable = last_damaged < written.plain_in.map(segment_path).as_ref();
                 assert!(
                     !is_readable || found.get(key) == Some(&written.value) || report.uncertain_keys.contains_key(key),
-                    "{case}"
+                    "{case}: {:?} was written in segment {:?}, but the report is {report:?}",
+                    &key[..2],
+                    written.plain_in
                 );
             }
         }

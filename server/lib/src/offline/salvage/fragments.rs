@@ -12,8 +12,8 @@ use evenkeel_auth::Auth;
 use evenkeel_mvcc::{End, Header, Interval, Key, LeaseRecord, Revision, VersionKind, VersionRow, codec};
 use evenkeel_proto::store as storepb;
 use evenkeel_raft::Index;
-use evenkeel_storage::RECORD_BYTES_MAX;
 use evenkeel_storage::checkpoint::remains::{Remains, possible_records};
+use evenkeel_storage::{Purpose, RECORD_BYTES_MAX};
 use prost::Message;
 
 use super::replay::Replay;
@@ -100,7 +100,7 @@ impl Fragments {
     }
 
     /// Improves a replay that has reached this checkpoint's index.
-    pub fn add_to(&self, replay: &mut Replay<'_>) {
+    pub async fn add_to(&self, replay: &mut Replay<'_>) {
         if !replay.report.is_approximate {
             return;
         }
@@ -117,7 +117,7 @@ impl Fragments {
             replay.report.has_other_members = 1 < cluster.members.len();
             replay.state.change_cluster(|old| old.clone_from(cluster));
         }
-        if self.is_delta { self.update_keys(replay) } else { self.replace_keys(replay) }
+        if self.is_delta { self.update_keys(replay) } else { self.replace_keys(replay).await }
     }
 
     /// Replaces the keys that a delta has.
@@ -142,16 +142,25 @@ impl Fragments {
         replay.renumbered_after = Some(revision);
     }
 
-    fn replace_keys(&self, replay: &mut Replay<'_>) {
-        let Replay { state, report, .. } = replay;
+    async fn replace_keys(&self, replay: &mut Replay<'_>) {
+        let Replay { state, report, values, .. } = replay;
         let lost_ranges = Vec::from_iter(self.lost_ranges.iter().filter(|range| !range.is_empty()).cloned());
         let is_lost = |key: &Key| lost_ranges.iter().any(|range| range.contains(key));
         let replayed = partial::current(&state.store).filter(|row| is_lost(&row.key));
         let (doubted, certain): (Vec<_>, Vec<_>) = replayed.partition(|row| report.doubts(&state.store, &row.key));
-        let doubted = doubted.into_iter().filter(|row| !self.verified.contains_key(&row.key));
-        let unverified = self.unverified.values().filter(|row| is_lost(&row.key)).cloned();
+        let unverified = self.unverified.values().filter(|row| is_lost(&row.key));
         let mut rows = self.verified.clone();
-        for row in doubted.chain(unverified).chain(certain.iter().cloned()) {
+        rows.extend(unverified.map(|row| (row.key.clone(), without_revision(row.clone()))));
+        // A record may be an earlier version than the checkpoint's last one, so it must not hide a readable value.
+        for row in doubted {
+            let is_needed = match rows.get(&row.key).map(|found| found.kind) {
+                Some(VersionKind::Put(at)) => values.read(&[at], Purpose::PassOn).await.iter().any(Result::is_err),
+                Some(VersionKind::Tombstone) => false,
+                None => true,
+            };
+            rows.extend(is_needed.then(|| (row.key.clone(), without_revision(row))));
+        }
+        for row in certain.iter().cloned() {
             rows.insert(row.key.clone(), without_revision(row));
         }
         let exists = |row: &&VersionRow| row.kind != VersionKind::Tombstone && is_lost(&row.key);

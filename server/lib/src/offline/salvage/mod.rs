@@ -163,7 +163,7 @@ impl Attempt {
         replay.advance_to(checkpoints.bases.last().map(Base::index).unwrap_or_default()).await?;
         for fragments in &checkpoints.fragments {
             replay.advance_to(fragments.index).await?;
-            fragments.add_to(&mut replay);
+            fragments.add_to(&mut replay).await;
         }
         replay.finish().await?;
         let Replay { mut state, report, may_need_auth, .. } = replay;

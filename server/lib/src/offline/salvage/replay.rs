@@ -40,7 +40,7 @@ pub(super) struct Replay<'a> {
     /// Once an outcome has been estimated, the last revision that has its original number.
     pub renumbered_after: Option<Revision>,
     wal: &'a Remains,
-    values: &'a ValueReader,
+    pub values: &'a ValueReader,
     /// The last entry that was applied or found missing, and the entries after it.
     last: Position,
     entries: &'a [Found],
