@@ -63,11 +63,6 @@ use pending_writes::PendingWrites;
 use report::PositionReport;
 use spool::Spool;
 
-/// A read index request is retried with a new context after an election timeout, but within these bounds. A late response
-/// still counts, so a slow network needs no longer wait, and all reads wait for a lost request.
-const READ_RETRY_MIN: Duration = Duration::from_millis(500);
-const READ_RETRY_MAX: Duration = Duration::from_secs(1);
-
 /// The driver's ends of the queues.
 pub struct Queues {
     /// Inputs from the rest of this member.
@@ -323,8 +318,7 @@ impl Driver {
             // Covers a leader that was lost and found again within one loop iteration, and an apply task that has caught up.
             self.unpark();
         }
-        let timeout = self.context.config.election_timeout.clamp(READ_RETRY_MIN, READ_RETRY_MAX);
-        if let Some(context) = self.reads.retry(now, timeout) {
+        if let Some(context) = self.reads.retry(now, self.context.config.election_timeout) {
             self.context.metrics.slow_read_indexes.inc();
             self.raft.step(RaftInput::Read { context });
         }

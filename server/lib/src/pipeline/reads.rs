@@ -11,6 +11,11 @@ use evenkeel_raft::ready::ReadState;
 use crate::consensus::readers::Readers;
 use crate::error::RequestError;
 
+/// A request is overdue after an election timeout, but within these bounds. A late response still counts, so a slow network
+/// needs no longer wait, and all reads wait for a lost request.
+const RETRY_MIN: Duration = Duration::from_millis(500);
+const RETRY_MAX: Duration = Duration::from_secs(1);
+
 struct Waiting {
     readers: Readers,
     count: usize,
@@ -101,9 +106,9 @@ impl Reads {
         self.dropped = false;
     }
 
-    /// Runs with every tick. If the batch was dropped or has had no response for `timeout`, returns a new context for
-    /// it.
-    pub fn retry(&mut self, now: Duration, timeout: Duration) -> Option<ReadContext> {
+    /// Runs with every tick. If the batch was dropped or is overdue, returns a new context for it.
+    pub fn retry(&mut self, now: Duration, election_timeout: Duration) -> Option<ReadContext> {
+        let timeout = election_timeout.clamp(RETRY_MIN, RETRY_MAX);
         match self.in_flight {
             Some((_, since)) if now < since + timeout => return None,
             Some(_) => {
@@ -139,6 +144,19 @@ impl Reads {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_lost_request_is_repeated_within_a_second_whatever_the_election_timeout() {
+        let ms = Duration::from_millis;
+        for (election_timeout, due) in [(50, 500), (700, 700), (5_000, 1_000)] {
+            let mut reads = Reads::starting_at(0, 9);
+            let (readers, _reader) = Readers::begin();
+            reads.add(readers, false, Duration::ZERO);
+            reads.next_batch(Duration::ZERO).unwrap();
+            assert_eq!(reads.retry(ms(due - 1), ms(election_timeout)), None);
+            assert!(reads.retry(ms(due), ms(election_timeout)).is_some());
+        }
+    }
 
     #[test]
     fn a_late_response_confirms_exactly_the_reads_before_its_request() {
