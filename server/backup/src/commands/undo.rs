@@ -109,11 +109,15 @@ async fn require_room(undo: &undo::Undo<'_>, steps: &[Step]) -> Result<Room> {
         let at_member = undo::Undo { channel: &undo.channel.at(&endpoint), ..*undo };
         match tokio::time::timeout(MEMBER_TIMEOUT, at_member.require_room(steps)).await {
             Ok(Err(refusal @ Error::Refused(_))) => Err(refusal),
-            _ => Ok(()),
+            Ok(Ok(room)) => Ok(Some(room)),
+            Ok(Err(_)) | Err(_) => Ok(None),
         }
     };
-    try_join_all(undo.channel.endpoints().into_iter().map(check)).await?;
-    undo.require_room(steps).await
+    let rooms = try_join_all(undo.channel.endpoints().into_iter().map(check)).await?;
+    match rooms.into_iter().flatten().next() {
+        Some(room) => Ok(room),
+        None => undo.require_room(steps).await,
+    }
 }
 
 impl Undo {
