@@ -31,7 +31,7 @@ use tokio::task::JoinHandle;
 use self::config::{base_config, start_config};
 use super::builds::{self, Start};
 use super::contacts::Contacts;
-use super::observer::{MemberObserver, is_out_of_space};
+use super::observer::MemberObserver;
 use super::{gateway, inspection};
 use crate::cluster::Location;
 use crate::cluster::interface::STOP_TIMEOUT;
@@ -368,19 +368,8 @@ impl Cluster for SimCluster {
                     }
                 }
                 Err(ServeError::Refused(reason)) if reason == REMOVED => observer.exited_after_removal(),
-                // Releases up to 0.4.0 cannot always start on a full disk.
-                Err(ServeError::Data(reason)) if is_previous && is_out_of_space(&reason) => observer.refused(&reason),
                 Err(error) => {
-                    // A cluster that cannot be reached, or has changed, turns a joining member away.
-                    if !(joins && matches!(error, ServeError::Refused(_) | ServeError::Config(_))) {
-                        let is_refused = matches!(error, ServeError::Refused(_));
-                        observer.require_cause_of_exit(observer.hindered_first_start().filter(|_| is_refused));
-                    }
-                    match &error {
-                        ServeError::Data(reason) | ServeError::Damaged(reason) => observer.reported_corruption(reason),
-                        ServeError::Refused(_) | ServeError::Config(_) | ServeError::Listen(_) => {}
-                    }
-                    observer.refused(&error.to_string());
+                    observer.failed_to_start(&error, joins, is_previous);
                     if let (ServeError::Damaged(_), Some(rejoin)) = (error, &mut *rejoin.lock().expect("one thread")) {
                         *rejoin = rejoin::Rejoin::Abandoned;
                     }

@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
+use evenkeel::ServeError;
 use evenkeel::config::Config;
 use evenkeel::integrity::{DIFFERS_FROM_PEERS, NO_MAJORITY};
 use evenkeel_check::configurations::Configuration;
@@ -30,6 +31,9 @@ mod events;
 mod state;
 
 pub(crate) use corruption::recorded_end;
+
+/// The error with which releases up to 0.4.0 exit if they must create a WAL segment at their start, and the disk is full.
+const NO_ROOM_FOR_SEGMENT: &str = ".spare: no room for the next part of the log";
 
 /// Receives all events of one member for the whole run, across restarts.
 pub struct MemberObserver {
@@ -133,7 +137,7 @@ impl MemberObserver {
     }
 
     /// Returns an excuse if the member has never booted, and a fault has kept it from its peers since this process started.
-    pub(super) fn hindered_first_start(&self) -> Option<Cause> {
+    fn hindered_first_start(&self) -> Option<Cause> {
         let lifetime = self.run_log.now() - self.at_start().time;
         let fault = self.run_log.recent_excuse(Cause::Fault, self.number.into(), lifetime);
         (fault.is_some() && self.with(|seen| seen.storage.is_none())).then_some(Cause::FirstStart)
@@ -144,6 +148,24 @@ impl MemberObserver {
         if self.run_log.judges("ends: exit", excuse.or(self.disk_fault())) {
             self.run_log.note_quietly("unexplained_exit", Some(self.number.0), Default::default());
         }
+    }
+
+    /// Judges and records a failed start. `is_previous` means that the member runs the previous release.
+    pub(super) fn failed_to_start(&self, error: &ServeError, joins: bool, is_previous: bool) {
+        match error {
+            // A cluster that cannot be reached, or has changed, turns a joining member away.
+            ServeError::Refused(_) | ServeError::Config(_) if joins => {}
+            ServeError::Refused(_) => self.require_cause_of_exit(self.hindered_first_start()),
+            ServeError::Config(_) | ServeError::Listen(_) => self.require_cause_of_exit(None),
+            ServeError::Data(reason) if is_previous && reason.contains(NO_ROOM_FOR_SEGMENT) => {
+                self.require_cause_of_exit(Some(Cause::OlderBuild));
+            }
+            ServeError::Data(reason) | ServeError::Damaged(reason) => {
+                self.require_cause_of_exit(None);
+                self.reported_corruption(reason);
+            }
+        }
+        self.refused(&error.to_string());
     }
 
     /// Records that the process is gone, and forgets its pending writes.
