@@ -12,6 +12,15 @@ use crate::member::Context;
 /// The pending writes are a backlog if they need more than this many group commits.
 const GROUP_COMMITS_MAX: usize = 4;
 
+/// A pending write whose duration is being measured.
+#[derive(Clone, Copy)]
+struct Sample {
+    write: WriteSeq,
+    since: Duration,
+    /// A write that only delays messages needs no fsync, so it says nothing about the disk once it has completed.
+    has_entries: bool,
+}
+
 /// The progress of the WAL task.
 pub(super) struct PendingWrites {
     /// The newest durable write.
@@ -20,8 +29,7 @@ pub(super) struct PendingWrites {
     reported: WriteSeq,
     /// The newest write that was passed to the WAL task.
     submitted: WriteSeq,
-    /// A pending write whose duration is being measured, and the start of that measurement.
-    sample: Option<(WriteSeq, Duration)>,
+    sample: Option<Sample>,
     /// The duration of the last measured write, and when it ended.
     last: (Duration, Duration),
     /// The size of each pending write, oldest first. The core limits their number.
@@ -49,7 +57,15 @@ impl PendingWrites {
         self.sizes.push_back((write, bytes));
         self.bytes += bytes;
         self.submitted = write;
-        self.sample.get_or_insert_with(|| (write, context.now()));
+        if self.sample.is_none() {
+            self.begin_sample(context.now());
+        }
+    }
+
+    /// Measures the newest write, if it is pending.
+    fn begin_sample(&mut self, now: Duration) {
+        let sample = Sample { write: self.submitted, since: now, has_entries: 0 < self.bytes };
+        self.sample = (self.reported < self.submitted).then_some(sample);
     }
 
     /// Returns the newest durable write, unless it has been returned before.
@@ -59,10 +75,12 @@ impl PendingWrites {
         while let Some((_, bytes)) = self.sizes.pop_front_if(|(pending, _)| *pending <= write) {
             self.bytes -= bytes;
         }
-        if let Some((_, since)) = self.sample.take_if(|(sample, _)| *sample <= write) {
+        if let Some(sample) = self.sample.filter(|sample| sample.write <= write) {
             let now = context.now();
-            self.last = (now.saturating_sub(since), now);
-            self.sample = (write < self.submitted).then_some((self.submitted, now));
+            if sample.has_entries {
+                self.last = (now.saturating_sub(sample.since), now);
+            }
+            self.begin_sample(now);
         }
         Some(write)
     }
@@ -74,7 +92,7 @@ impl PendingWrites {
 
     /// How long the measured write has been pending. Earlier ones may have completed meanwhile.
     pub(super) fn waited(&self, now: Duration) -> Duration {
-        self.sample.map_or(Duration::ZERO, |(_, since)| now.saturating_sub(since))
+        self.sample.map_or(Duration::ZERO, |sample| now.saturating_sub(sample.since))
     }
 
     /// How long a write takes, as far as those show that have ended within `recently`.
