@@ -43,6 +43,8 @@ macro_rules! before_fixes { ($($first:tt)*) => { crate::known::after_known_bugs!
         "an undo that only deletes keys raises the NOSPACE alarm, because deletions use quota too";
     FounderYieldsWithEntries = 285, "founder-yields-with-entries", Own,
         "a founder stops and says that its directory counts as empty, although it has stored entries since it asked its peers";
+    LateEntriesKeepLeader = 286, "late-entries-keep-leader", Own,
+        "a leader stays although its entries reach a follower seconds late, because its heartbeats are not delayed";
     BenignSmallBatches = 54, "benign-small-batches", Benign,
         "a group commit omits the one pending write that is queued behind it";
     BenignExtraHeartbeat = 55, "benign-extra-heartbeat", Benign,

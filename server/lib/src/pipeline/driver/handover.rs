@@ -11,6 +11,7 @@
 
 mod decision;
 mod delays;
+mod lag;
 mod reason;
 mod rule;
 mod stall;
@@ -31,7 +32,7 @@ use evenkeel_raft::{Candidacy, Index, NodeId, Raft, Term, mutant};
 use self::delays::Delays;
 pub(super) use self::reason::SLOW_FOR;
 use self::reason::{Reason, Slowness};
-use self::rule::View;
+use self::rule::{FACTOR, View};
 use self::stall::Stall;
 use self::survey::{Reports, Survey};
 use self::unserved::Unserved;
@@ -210,6 +211,7 @@ impl Handover {
         self.leadership.unserved.tick(at.raft, has_snapshot_stalled);
         let is_member = |id: &NodeId| at.raft.progress().any(|(follower, _)| follower == *id);
         self.leadership.delays.tick(at.now, self.context.request_timeout(), is_member);
+        self.measure_lags(at.raft);
         let reason = self.reason(at);
         let is_over = reason.is_none() && self.leadership.retry.is_none_or(|(_, next)| next + EPISODE_GAP <= at.now);
         self.leadership.transferee.take_if(|_| is_over);
@@ -236,6 +238,18 @@ impl Handover {
             }
         }
         None
+    }
+
+    /// Entries may take several times as long as heartbeats. A leader that may stay although it is slow does not measure them.
+    fn measure_lags(&mut self, raft: &Raft) {
+        let config = &self.context.config;
+        if !config.transfer_slow_leader {
+            return;
+        }
+        let tolerated = self.tolerated();
+        let Leadership { unserved, delays, .. } = &mut self.leadership;
+        let allowed = |id| FACTOR * tolerated.max(delays.latest(id).max(delays.typical(id)).unwrap_or_default());
+        unserved.measure_lags(raft, config.heartbeat_interval, allowed);
     }
 
     /// Whether a survey that has begun for the reason `first` also serves for `reason`. Only one for a delay measures
@@ -307,8 +321,12 @@ impl Handover {
 
     /// Whether a follower's link is at fault. One that waits for its own disk is no better off under another leader.
     fn is_unserved(&self, id: NodeId) -> bool {
-        let is_ready = self.leadership.reports.get(&id).is_some_and(|it| it.is_synced && it.has_space);
-        is_ready && self.leadership.unserved.contains(id)
+        let Leadership { reports, unserved, .. } = &self.leadership;
+        let Some(report) = reports.get(&id).filter(|it| it.is_synced && it.has_space) else { return false };
+        let lags = unserved.lag(id).is_some_and(|lag| !survey::explains_lag(report, lag));
+        mutant!(self.context.config.mutants, LateEntriesKeepLeader, when lags => let lags = false);
+        let ticks = (SLOW_FOR / 2).div_duration_f32(self.context.config.heartbeat_interval) as u32;
+        lags || unserved.loses_messages(id, ticks.max(1))
     }
 
     fn conclude(&mut self, at: Moment<'_>, reason: Reason, may_repeat: bool) -> Option<Action> {

@@ -179,10 +179,7 @@ impl Link {
         let is_selective =
             |kinds: Kinds| (1..small.len()).contains(&small.iter().filter(|it| kinds.contains(**it)).count());
         let drops = |rule: &Rule| matches!(rule.effect, Effect::Cut | Effect::Drop(_)) && is_selective(rule.kinds);
-        // A leader measures delays with its heartbeats, which real entries cannot fall behind unless they are large.
-        let delays =
-            |rule: &Rule| matches!(rule.effect, Effect::Slow(_)) && !rule.kinds.contains(MessageKind::Heartbeat);
-        self.drops_size(SMALL_REQUEST_BYTES) || self.rules.iter().any(|(_, rule)| drops(rule) || delays(rule))
+        self.drops_size(SMALL_REQUEST_BYTES) || self.rules.iter().any(|(_, rule)| drops(rule))
     }
 
     pub fn is_throttled(&self) -> bool {

@@ -363,8 +363,7 @@ impl Router {
         self.link(from, to).least_delay()
     }
 
-    /// Returns whether a link drops some of heartbeats, reads and peer RPCs, although they are small and share a connection,
-    /// or delays other messages more than heartbeats.
+    /// Returns whether a link drops some of heartbeats, reads and peer RPCs, although they are small and share a connection.
     pub fn loses_small_requests(&mut self, from: NodeId, to: NodeId) -> bool {
         self.link(from, to).loses_small_requests()
     }

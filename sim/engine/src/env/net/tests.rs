@@ -168,9 +168,6 @@ fn a_loss_is_selective_only_if_it_affects_small_requests_by_their_size_or_their_
         (of(&[Heartbeat]), Effect::Duplicate(0.5), false),
         (of(&[Append, Snapshot]), Effect::Cut, false),
         (small, Effect::Cut, false),
-        (of(&[Append]), Effect::Slow(MS..2 * MS), true),
-        (of(&[Append, Heartbeat]), Effect::Slow(MS..2 * MS), false),
-        (Kinds::ALL, Effect::Slow(MS..2 * MS), false),
         (Kinds::ALL, Effect::Drop(0.5), false),
     ] {
         let mut board = board(1, jitter());

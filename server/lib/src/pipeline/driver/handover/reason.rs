@@ -20,7 +20,7 @@ pub(in crate::pipeline::driver) const SLOW_FOR: Duration = Duration::from_secs(1
 /// A disk must be slow for longer, because it has slow spells, and the followers can commit without it meanwhile.
 const SLOW_DISK_FOR: Duration = Duration::from_secs(15);
 /// So little traffic fills no link.
-const LIGHT_BYTES_PER_SECOND: u64 = 4 << 10;
+pub(super) const LIGHT_BYTES_PER_SECOND: u64 = 4 << 10;
 /// A leader that an operator has chosen stays until it is this many times slower than at first.
 const WORSE_FACTOR: u32 = 2;
 
@@ -42,9 +42,10 @@ impl Reason {
         match self {
             Reason::SlowLinks => ("slow_links", "the links to the other members are slow; check the network"),
             Reason::SlowDisk => ("slow_disk", "the disk is slow; check the disk"),
-            Reason::UnservedFollower => {
-                ("unserved_follower", "the proposals or the entries of a follower do not arrive; check the network")
-            }
+            Reason::UnservedFollower => (
+                "unserved_follower",
+                "the proposals or the entries of a follower do not arrive in time; check the network",
+            ),
             Reason::FullDisk => ("full_disk", "the disk is full"),
             Reason::StalledReplication => (
                 "stalled_replication",

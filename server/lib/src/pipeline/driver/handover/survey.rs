@@ -12,6 +12,7 @@ use futures_util::FutureExt;
 use futures_util::future::{join_all, select_ok};
 use tokio::task::JoinHandle;
 
+use super::reason::SLOW_FOR;
 use super::rule::{Condition, FACTOR, Voter};
 use crate::config::Config;
 use crate::error::RequestError;
@@ -21,6 +22,9 @@ use crate::peers::rpcs::PeerRpcs;
 /// A request is repeated after each election timeout, up to this number in all, because the leader's links may lose messages.
 /// If they lose half, a quarter of the attempts succeed.
 const ATTEMPTS: u32 = 12;
+
+/// A disk explains a lag of this many times its last write, because an entry also waits for earlier writes, and their times vary.
+const WRITES_PER_LAG: u32 = 10;
 
 /// The responses, by voter.
 pub(super) type Reports = BTreeMap<NodeId, VersionsTold>;
@@ -94,4 +98,12 @@ pub(super) fn voter(config: &Config, report: &VersionsTold) -> Voter {
 /// no log gets the benefit of the doubt.
 pub(super) fn waits_for_disk(report: &VersionsTold, wanted: Index) -> bool {
     !report.is_synced && (report.last_index == 0 || wanted.0 <= report.last_index)
+}
+
+/// Whether a follower's own disk or a restart may be why it takes `lag` to store entries. An earlier release reports neither.
+pub(super) fn explains_lag(report: &VersionsTold, lag: Duration) -> bool {
+    report.fitness.as_ref().is_none_or(|it| {
+        lag <= WRITES_PER_LAG * Duration::from_micros(it.disk_delay_us)
+            || Duration::from_millis(it.uptime_ms) < SLOW_FOR
+    })
 }
