@@ -30,6 +30,7 @@ use evenkeel_raft::ready::Role;
 use evenkeel_raft::{Candidacy, Index, NodeId, Raft, Term, mutant};
 
 use self::delays::Delays;
+use self::lag::Lags;
 pub(super) use self::reason::SLOW_FOR;
 use self::reason::{Reason, Slowness};
 use self::rule::{FACTOR, View};
@@ -91,6 +92,7 @@ struct Leadership {
     stall: Stall,
     delays: Delays,
     unserved: Unserved,
+    lags: Lags,
     surveys: usize,
     reports: Reports,
     slowness: Option<Slowness>,
@@ -137,10 +139,12 @@ impl Handover {
     /// Called when this member's role changes. `term` is the one in which it now leads.
     pub(super) fn begin(&mut self, term: Option<Term>) {
         let Some(term) = term else { return self.leadership = Leadership::default() };
-        let appointment = self.appointment.take().filter(|it| it.term == term.0 - 1).unwrap_or_default();
+        let appointment = self.appointment.take().filter(|it| it.term == term.0 - 1);
+        let lags = Lags::after(appointment.as_ref());
+        let appointment = appointment.unwrap_or_default();
         let accepted = appointment.is_requested.then(|| (Duration::ZERO, self.context.now() + SLOW_FOR / 2));
         let unserved = Unserved::inherit(appointment.unserved.into_iter().map(NodeId));
-        self.leadership = Leadership { term, accepted, unserved, ..Leadership::default() };
+        self.leadership = Leadership { term, accepted, unserved, lags, ..Leadership::default() };
     }
 
     /// Tells the successor what it must put up with. `is_requested` means that an operator has chosen it.
@@ -247,9 +251,9 @@ impl Handover {
             return;
         }
         let tolerated = self.tolerated();
-        let Leadership { unserved, delays, .. } = &mut self.leadership;
+        let Leadership { lags, delays, .. } = &mut self.leadership;
         let allowed = |id| FACTOR * tolerated.max(delays.latest(id).max(delays.typical(id)).unwrap_or_default());
-        unserved.measure_lags(raft, config.heartbeat_interval, allowed);
+        lags.tick(raft, config.heartbeat_interval, allowed);
     }
 
     /// Whether a survey that has begun for the reason `first` also serves for `reason`. Only one for a delay measures
@@ -311,7 +315,7 @@ impl Handover {
             false => context.request_timeout(),
         };
         // The voters try to reach one unserved follower. Later surveys name the others, because it may be at fault itself.
-        let unserved = Vec::from_iter(voters.iter().filter(|id| self.leadership.unserved.contains(**id)));
+        let unserved = Vec::from_iter(voters.iter().filter(|id| self.seems_unserved(**id)));
         let unserved = self.leadership.surveys.checked_rem(unserved.len()).map_or(0, |place| unserved[place].0);
         self.leadership.surveys += 1;
         let links = (reason.is_delay(), unserved);
@@ -319,14 +323,19 @@ impl Handover {
         self.leadership.phase = Phase::Surveying { reason, survey, may_repeat };
     }
 
+    fn seems_unserved(&self, id: NodeId) -> bool {
+        self.leadership.unserved.contains(id) || self.leadership.lags.of(id).is_some()
+    }
+
     /// Whether a follower's link is at fault. One that waits for its own disk is no better off under another leader.
     fn is_unserved(&self, id: NodeId) -> bool {
-        let Leadership { reports, unserved, .. } = &self.leadership;
+        let Leadership { reports, unserved, lags, .. } = &self.leadership;
         let Some(report) = reports.get(&id).filter(|it| it.is_synced && it.has_space) else { return false };
-        let lags = unserved.lag(id).is_some_and(|lag| !survey::explains_lag(report, lag));
-        mutant!(self.context.config.mutants, LateEntriesKeepLeader, when lags => let lags = false);
+        let is_late = lags.of(id).is_some_and(|lag| !survey::explains_lag(report, lag));
+        mutant!(self.context.config.mutants, LateEntriesKeepLeader, when is_late => let is_late = false);
+        // Any follower that is slow or far away stores nothing for a moment.
         let ticks = (SLOW_FOR / 2).div_duration_f32(self.context.config.heartbeat_interval) as u32;
-        lags || unserved.loses_messages(id, ticks.max(1))
+        is_late || unserved.has_contained(id, ticks.max(1))
     }
 
     fn conclude(&mut self, at: Moment<'_>, reason: Reason, may_repeat: bool) -> Option<Action> {

@@ -2,10 +2,16 @@
 //!
 //! Entries use another connection than heartbeats, which alone may be slow. A measurement counts as late only if the entries are
 //! too small to fill a link. It counts ticks, because the process itself may have been paused.
+//!
+//! A survey cannot tell whether another leader's entries would be as late. An appointed leader therefore puts up with the lag of
+//! any follower, including its predecessor, until that follower has been timely for a while. A fault that a handover does not
+//! cure then causes no further one, even if it comes and goes.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use evenkeel_raft::{Index, Raft};
+use evenkeel_proto::peer::Appointment;
+use evenkeel_raft::{Index, NodeId, Raft};
 
 use super::reason::{LIGHT_BYTES_PER_SECOND, SLOW_FOR};
 
@@ -13,10 +19,41 @@ use super::reason::{LIGHT_BYTES_PER_SECOND, SLOW_FOR};
 const LATE_MAX: u32 = 3;
 /// A follower that lacks more entries than this is catching up, and is not measured.
 const ENTRIES_MAX: u64 = 256;
+/// After a handover for an unserved follower, a lag counts only once its follower has been timely for this long.
+const PATIENCE: Duration = Duration::from_secs(600);
+
+/// The lags of one term's followers.
+#[derive(Default)]
+pub(super) struct Lags {
+    followers: BTreeMap<NodeId, Lag>,
+    patience: Option<Duration>,
+}
+
+impl Lags {
+    /// An operator accepts only the lags that exist when the term begins.
+    pub(super) fn after(appointment: Option<&Appointment>) -> Lags {
+        let patience = appointment.map(|it| if it.is_requested { SLOW_FOR } else { PATIENCE });
+        Lags { patience, ..Lags::default() }
+    }
+
+    /// `allowed` says how long each follower may take to store a small entry.
+    pub(super) fn tick(&mut self, raft: &Raft, tick: Duration, allowed: impl Fn(NodeId) -> Duration) {
+        self.followers.retain(|id, _| raft.progress().any(|(follower, _)| follower == *id));
+        for (id, progress) in raft.progress() {
+            let lag = self.followers.entry(id).or_insert_with(|| Lag { patience: self.patience, ..Lag::default() });
+            lag.tick(tick, allowed(id), Backlog::after(raft, progress.matched));
+        }
+    }
+
+    /// How long a follower takes to store small entries, if that is too long.
+    pub(super) fn of(&self, id: NodeId) -> Option<Duration> {
+        self.followers.get(&id)?.delay()
+    }
+}
 
 /// What a follower lacks at one tick.
 #[derive(Clone, Copy)]
-pub(super) struct Backlog {
+struct Backlog {
     matched: Index,
     last: Index,
     /// The size of the entries in between, unless they are too many to measure, or have been compacted.
@@ -24,7 +61,7 @@ pub(super) struct Backlog {
 }
 
 impl Backlog {
-    pub(super) fn after(raft: &Raft, matched: Index) -> Backlog {
+    fn after(raft: &Raft, matched: Index) -> Backlog {
         let last = raft.last_index();
         let size = |index| Some(raft.entry(Index(index))?.payload.size_bytes() as u64);
         let is_short = last.0 <= matched.0 + ENTRIES_MAX;
@@ -41,7 +78,7 @@ struct Measurement {
 }
 
 #[derive(Default)]
-pub(super) struct Lag {
+struct Lag {
     /// The end of the log at the last tick.
     last: Index,
     measurement: Option<Measurement>,
@@ -50,19 +87,16 @@ pub(super) struct Lag {
     last_late: Duration,
     /// The time since then without a measurement that counts.
     idle: Duration,
-    /// If the previous leader could not serve this follower, the time since this leader began or last found it late.
-    /// A connection may be fast at first, so only a timely entry after some time shows that this leader does better.
-    inherited: Option<Duration>,
+    /// The time since the term began or the follower was last late.
+    quiet: Duration,
+    /// How long that time must be once before a lag counts.
+    patience: Option<Duration>,
 }
 
 impl Lag {
-    pub(super) fn inherited() -> Lag {
-        Lag { inherited: Some(Duration::ZERO), ..Lag::default() }
-    }
-
     /// `tick` is the time since the last call, and `allowed` is how long a small entry may take.
-    pub(super) fn tick(&mut self, tick: Duration, allowed: Duration, backlog: Backlog) {
-        self.inherited = self.inherited.map(|time| time + tick);
+    fn tick(&mut self, tick: Duration, allowed: Duration, backlog: Backlog) {
+        self.quiet += tick;
         let has_grown = std::mem::replace(&mut self.last, backlog.last) < backlog.last;
         match (&mut self.measurement, backlog.bytes) {
             (Some(measurement), _) => measurement.waited += tick,
@@ -74,13 +108,13 @@ impl Lag {
         match self.measurement.take_if(|it| it.index <= backlog.matched) {
             Some(Measurement { waited, .. }) if waited <= allowed => {
                 self.late = 0;
-                self.inherited.take_if(|time| SLOW_FOR <= *time);
+                self.patience.take_if(|patience| *patience <= self.quiet);
             }
             Some(Measurement { waited, bytes, .. }) if bytes <= light_bytes(waited - allowed) => {
                 self.late = self.late.saturating_add(1);
                 self.last_late = waited;
                 self.idle = Duration::ZERO;
-                self.inherited = self.inherited.and(Some(Duration::ZERO));
+                self.quiet = Duration::ZERO;
             }
             Some(Measurement { waited, .. }) => self.idle += waited,
             None => {}
@@ -90,14 +124,9 @@ impl Lag {
         }
     }
 
-    /// Whether the follower lags, whichever end of its link is at fault.
-    pub(super) fn has_lasted(&self) -> bool {
-        LATE_MAX <= self.late
-    }
-
-    /// How long the follower takes, if it lags and did not under the previous leader.
-    pub(super) fn new_delay(&self) -> Option<Duration> {
-        (self.has_lasted() && self.inherited.is_none()).then_some(self.last_late)
+    /// How long the follower takes, if it lags and this leader does not put up with that.
+    fn delay(&self) -> Option<Duration> {
+        (LATE_MAX <= self.late && self.patience.is_none()).then_some(self.last_late)
     }
 }
 
@@ -133,7 +162,7 @@ mod tests {
         {
             let mut lag = Lag::default();
             store(&mut lag, count, bytes, ticks);
-            assert_eq!(lag.new_delay(), lags.then_some(10 * TICK), "{count} entries of {bytes} bytes in {ticks} ticks");
+            assert_eq!(lag.delay(), lags.then_some(10 * TICK), "{count} entries of {bytes} bytes in {ticks} ticks");
         }
     }
 
@@ -142,12 +171,12 @@ mod tests {
         let mut lag = Lag::default();
         store(&mut lag, 3, 100, 10);
         store(&mut lag, 1, 100, 0);
-        assert!(!lag.has_lasted());
+        assert!(lag.delay().is_none());
         store(&mut lag, 3, 100, 10);
         let last = lag.last.0;
         for (ticks, lags) in [(49, true), (2, false)] {
             run(&mut lag, ticks, (last, last), 0);
-            assert_eq!(lag.has_lasted(), lags);
+            assert_eq!(lag.delay().is_some(), lags);
         }
     }
 
@@ -160,16 +189,16 @@ mod tests {
             run(&mut lag, 1, (first, first + 1), 100);
             run(&mut lag, 1, (first + 1, first + 1), 0);
         }
-        assert!(lag.has_lasted());
+        assert!(lag.delay().is_some());
     }
 
     #[test]
-    fn an_inherited_lag_counts_only_after_ten_seconds_without_a_late_entry() {
-        let mut lag = Lag::inherited();
+    fn a_patient_leader_counts_a_lag_only_after_a_period_without_one() {
+        let mut lag = Lag { patience: Some(SLOW_FOR), ..Lag::default() };
         for (timely, counts) in [(90, false), (90, false), (110, true)] {
             store(&mut lag, timely, 100, 0);
             store(&mut lag, 9, 100, 10);
-            assert_eq!((lag.has_lasted(), lag.new_delay().is_some()), (true, counts));
+            assert_eq!(lag.delay().is_some(), counts);
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Finds the followers that respond to heartbeats, but whose proposals or entries do not get through, or [lag](super::lag).
+//! Finds the followers that respond to heartbeats, but whose proposals or entries do not get through.
 //!
 //! Either end of such a link may be at fault. If the previous leader could not serve a follower either, it therefore counts only
 //! after this leader has served it.
@@ -6,12 +6,9 @@
 //! A successor must reach that follower with large requests, and stays if the problem continues.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use evenkeel_proto::peer::PendingProposal;
 use evenkeel_raft::{Index, NodeId, Raft, ReplicationState};
-
-use super::lag::{Backlog, Lag};
 
 /// A follower's proposals count as lost once it has reported so many as pending, and none has arrived.
 const PENDING_PROPOSALS_MAX: u32 = 3;
@@ -31,23 +28,11 @@ struct Follower {
     starved_ticks: u32,
     /// The previous leader could not serve it, and this one has yet to receive a proposal, and to bring it up to date.
     is_inherited: (bool, bool),
-    lag: Lag,
-}
-
-impl Follower {
-    fn loses_proposals(&self) -> bool {
-        PENDING_PROPOSALS_MAX <= self.pending.1 && !self.is_inherited.0
-    }
-
-    fn starves(&self, ticks: u32) -> bool {
-        ticks <= self.starved_ticks && !self.is_inherited.1
-    }
 }
 
 impl Unserved {
     pub(super) fn inherit(followers: impl Iterator<Item = NodeId>) -> Unserved {
-        let inherited = || Follower { is_inherited: (true, true), lag: Lag::inherited(), ..Follower::default() };
-        Unserved(followers.map(|id| (id, inherited())).collect())
+        Unserved(followers.map(|id| (id, Follower { is_inherited: (true, true), ..Follower::default() })).collect())
     }
 
     pub(super) fn tick(&mut self, raft: &Raft, has_snapshot_stalled: bool) {
@@ -60,14 +45,6 @@ impl Unserved {
                 is_behind && is_still && (progress.state != ReplicationState::Snapshot || has_snapshot_stalled);
             follower.starved_ticks = if is_starved { follower.starved_ticks.saturating_add(1) } else { 0 };
             follower.is_inherited.1 &= progress.matched < raft.last_index();
-        }
-    }
-
-    /// `allowed` says how long each follower may take to store a small entry.
-    pub(super) fn measure_lags(&mut self, raft: &Raft, tick: Duration, allowed: impl Fn(NodeId) -> Duration) {
-        for (id, progress) in raft.progress() {
-            let backlog = Backlog::after(raft, progress.matched);
-            self.0.entry(id).or_default().lag.tick(tick, allowed(id), backlog);
         }
     }
 
@@ -84,26 +61,21 @@ impl Unserved {
         }
     }
 
-    /// Whether a follower is unserved at this moment.
     pub(super) fn contains(&self, id: NodeId) -> bool {
-        self.0.get(&id).is_some_and(|it| it.loses_proposals() || it.starves(1) || it.lag.new_delay().is_some())
+        self.has_contained(id, 1)
     }
 
-    /// Whether its proposals are lost, or it has stored nothing for `ticks`. A follower that merely lags pauses for less.
-    pub(super) fn loses_messages(&self, id: NodeId, ticks: u32) -> bool {
-        self.0.get(&id).is_some_and(|it| it.loses_proposals() || it.starves(ticks))
-    }
-
-    /// How long a follower takes to store small entries, if that is too long.
-    pub(super) fn lag(&self, id: NodeId) -> Option<Duration> {
-        self.0.get(&id)?.lag.new_delay()
+    /// Whether a follower's proposals are lost, or it has stored nothing for `ticks`.
+    pub(super) fn has_contained(&self, id: NodeId, ticks: u32) -> bool {
+        self.0.get(&id).is_some_and(|it| {
+            let loses_proposals = PENDING_PROPOSALS_MAX <= it.pending.1 && !it.is_inherited.0;
+            loses_proposals || ticks <= it.starved_ticks && !it.is_inherited.1
+        })
     }
 
     /// The followers that a successor inherits.
     pub(super) fn all(&self) -> impl Iterator<Item = NodeId> {
-        let is_unserved =
-            |it: &Follower| PENDING_PROPOSALS_MAX <= it.pending.1 || 0 < it.starved_ticks || it.lag.has_lasted();
-        self.0.iter().filter(move |(_, it)| is_unserved(it)).map(|(id, _)| *id)
+        self.0.iter().filter(|(_, it)| PENDING_PROPOSALS_MAX <= it.pending.1 || 0 < it.starved_ticks).map(|(id, _)| *id)
     }
 }
 
