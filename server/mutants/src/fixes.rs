@@ -45,6 +45,8 @@ macro_rules! before_fixes { ($($first:tt)*) => { crate::known::after_known_bugs!
         "a founder stops and says that its directory counts as empty, although it has stored entries since it asked its peers";
     LateEntriesKeepLeader = 286, "late-entries-keep-leader", Own,
         "a leader stays although its entries reach a follower seconds late, because its heartbeats are not delayed";
+    SlowLinkHidesLoss = 287, "slow-link-hides-loss", Own,
+        "a voter with a slow and lossy link becomes the leader and hands over again, because it has measured that link with few requests";
     BenignSmallBatches = 54, "benign-small-batches", Benign,
         "a group commit omits the one pending write that is queued behind it";
     BenignExtraHeartbeat = 55, "benign-extra-heartbeat", Benign,

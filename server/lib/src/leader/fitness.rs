@@ -15,8 +15,10 @@ use crate::peers::rpcs::PeerRpcs;
 
 /// A link is measured with so many series of requests at the same time,
 const SERIES: usize = 3;
-/// each of which has at most this length.
+/// each of which has at most this length, including the first request, which they share.
 const REQUESTS_MAX: usize = 24;
+/// A slow link has time only for short series, which may all miss its losses. It gets up to this many times as many.
+const SHIFTS_MAX: u32 = 8;
 /// A request is lost after this many times the first one's round trip, plus a heartbeat interval.
 const LOST_FACTOR: u32 = 4;
 /// A large request exceeds a jumbo frame.
@@ -76,9 +78,14 @@ async fn mean_round_trip(context: &Context, rpcs: &PeerRpcs, peer: u64) -> Optio
     let timeout = (LOST_FACTOR * first + context.config.heartbeat_interval).min(delay_max(context));
     let end = context.now() + (delay_max(context) / 2).saturating_sub(first);
     let pause = delay_max(context) / 2 / REQUESTS_MAX as u32;
-    let series = [(); SERIES].map(async |()| {
-        let mut results = vec![first];
-        while results.len() < REQUESTS_MAX && context.now() < end {
+    let shifts = (first.div_duration_f32(pause) as u32).clamp(1, SHIFTS_MAX);
+    mutant!(context.config.mutants, SlowLinkHidesLoss, when 1 < shifts => let shifts = 1);
+    let series = (0..shifts).flat_map(|shift| [shift; SERIES]).map(async |shift| {
+        if 0 < shift {
+            context.timer(first * shift / shifts).await;
+        }
+        let mut results = Vec::new();
+        while results.len() + 1 < REQUESTS_MAX && context.now() < end {
             let next = context.now() + pause;
             results.push(round_trip(timeout).await.unwrap_or(context.request_timeout()));
             // A quick series could see only a good moment of a link that flaps, or of the route around a lossy one.
@@ -88,7 +95,8 @@ async fn mean_round_trip(context: &Context, rpcs: &PeerRpcs, peer: u64) -> Optio
         }
         results
     });
-    let results = join_all(series).await.concat();
+    let mut results = join_all(series).await.concat();
+    results.push(first);
     let sum: Duration = results.iter().sum();
     Some(RoundTrip { peer, duration_us: sum.as_micros() as u64 / results.len() as u64 })
 }
