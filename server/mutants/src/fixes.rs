@@ -47,6 +47,12 @@ macro_rules! before_fixes { ($($first:tt)*) => { crate::known::after_known_bugs!
         "a leader stays although its entries reach a follower seconds late, because its heartbeats are not delayed";
     SlowLinkHidesLoss = 287, "slow-link-hides-loss", Own,
         "a voter with a slow and lossy link becomes the leader and hands over again, because it has measured that link with few requests";
+    StaleSurveyCounts = 288, "stale-survey-counts", Own,
+        "leadership moves twice, because the link to the best successor came back while the leader compared the voters";
+    LateEntriesMoveLeaderAgain = 289, "late-entries-move-leader-again", Own,
+        "leadership keeps moving, because every leader's entries reach a follower late";
+    BriefStarvationCounts = 290, "brief-starvation-counts", Own,
+        "a leader hands over for a follower that has stored nothing for only a moment";
     BenignSmallBatches = 54, "benign-small-batches", Benign,
         "a group commit omits the one pending write that is queued behind it";
     BenignExtraHeartbeat = 55, "benign-extra-heartbeat", Benign,

@@ -17,8 +17,8 @@ use crate::peers::rpcs::PeerRpcs;
 const SERIES: usize = 3;
 /// each of which has at most this length, including the first request, which they share.
 const REQUESTS_MAX: usize = 24;
-/// A slow link has time only for short series, which may all miss its losses. It gets up to this many times as many.
-const SHIFTS_MAX: u32 = 8;
+/// A slow link has time only for short series, which may all miss its losses. It gets up to so many staggered groups of series.
+const GROUPS_MAX: u32 = 8;
 /// A request is lost after this many times the first one's round trip, plus a heartbeat interval.
 const LOST_FACTOR: u32 = 4;
 /// A large request exceeds a jumbo frame.
@@ -78,11 +78,11 @@ async fn mean_round_trip(context: &Context, rpcs: &PeerRpcs, peer: u64) -> Optio
     let timeout = (LOST_FACTOR * first + context.config.heartbeat_interval).min(delay_max(context));
     let end = context.now() + (delay_max(context) / 2).saturating_sub(first);
     let pause = delay_max(context) / 2 / REQUESTS_MAX as u32;
-    let shifts = (first.div_duration_f32(pause) as u32).clamp(1, SHIFTS_MAX);
-    mutant!(context.config.mutants, SlowLinkHidesLoss, when 1 < shifts => let shifts = 1);
-    let series = (0..shifts).flat_map(|shift| [shift; SERIES]).map(async |shift| {
-        if 0 < shift {
-            context.timer(first * shift / shifts).await;
+    let groups = (first.div_duration_f32(pause) as u32).clamp(1, GROUPS_MAX);
+    mutant!(context.config.mutants, SlowLinkHidesLoss, when 1 < groups => let groups = 1);
+    let series = (0..groups).flat_map(|group| [group; SERIES]).map(async |group| {
+        if 0 < group {
+            context.timer(first * group / groups).await;
         }
         let mut results = Vec::new();
         while results.len() + 1 < REQUESTS_MAX && context.now() < end {

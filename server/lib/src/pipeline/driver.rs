@@ -276,7 +276,7 @@ impl Driver {
     /// Reports the WAL task's completed writes to the core.
     fn completed(&mut self) {
         let was_throttled = self.is_throttled();
-        if let Some(write) = self.writes.take_completed(&self.context) {
+        if let Some(write) = self.writes.take_completed(|| self.context.now()) {
             self.raft.step(RaftInput::Persisted { write });
             if was_throttled && self.raft.transferring().is_none() {
                 self.unpark();

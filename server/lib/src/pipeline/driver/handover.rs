@@ -30,7 +30,6 @@ use evenkeel_raft::ready::Role;
 use evenkeel_raft::{Candidacy, Index, NodeId, Raft, Term, mutant};
 
 use self::delays::Delays;
-use self::lag::Lags;
 pub(super) use self::reason::SLOW_FOR;
 use self::reason::{Reason, Slowness};
 use self::rule::{FACTOR, View};
@@ -92,9 +91,10 @@ struct Leadership {
     stall: Stall,
     delays: Delays,
     unserved: Unserved,
-    lags: Lags,
     surveys: usize,
     reports: Reports,
+    /// The voters with a direct link when the survey began, if it measures the links for the first time.
+    linked_before: Option<BTreeSet<NodeId>>,
     slowness: Option<Slowness>,
     /// Since when some follower has been unserved throughout.
     unserved_since: Option<Duration>,
@@ -140,11 +140,13 @@ impl Handover {
     pub(super) fn begin(&mut self, term: Option<Term>) {
         let Some(term) = term else { return self.leadership = Leadership::default() };
         let appointment = self.appointment.take().filter(|it| it.term == term.0 - 1);
-        let lags = Lags::after(appointment.as_ref());
+        let grace_period = appointment.as_ref().map(lag::grace_period);
+        mutant!(self.context.config.mutants, LateEntriesMoveLeaderAgain,
+            when grace_period.is_some() => let grace_period = None);
         let appointment = appointment.unwrap_or_default();
         let accepted = appointment.is_requested.then(|| (Duration::ZERO, self.context.now() + SLOW_FOR / 2));
-        let unserved = Unserved::inherit(appointment.unserved.into_iter().map(NodeId));
-        self.leadership = Leadership { term, accepted, unserved, lags, ..Leadership::default() };
+        let unserved = Unserved::new(appointment.unserved.into_iter().map(NodeId), grace_period);
+        self.leadership = Leadership { term, accepted, unserved, ..Leadership::default() };
     }
 
     /// Tells the successor what it must put up with. `is_requested` means that an operator has chosen it.
@@ -152,7 +154,7 @@ impl Handover {
         // An operator may return leadership to the member whose links are at fault, which must not inherit its own verdict.
         let Leadership { unserved, .. } = &self.leadership;
         let is_passed_on = |id: &NodeId| {
-            let is_passed_on = !is_requested || unserved.contains(*id);
+            let is_passed_on = !is_requested || unserved.loses_messages(*id, 1);
             mutant!(self.context.config.mutants, UnservedFollowerIsHandedBack, when !is_passed_on => return true);
             is_passed_on
         };
@@ -251,9 +253,9 @@ impl Handover {
             return;
         }
         let tolerated = self.tolerated();
-        let Leadership { lags, delays, .. } = &mut self.leadership;
+        let Leadership { unserved, delays, .. } = &mut self.leadership;
         let allowed = |id| FACTOR * tolerated.max(delays.latest(id).max(delays.typical(id)).unwrap_or_default());
-        lags.tick(raft, config.heartbeat_interval, allowed);
+        unserved.measure_lags(raft, config.heartbeat_interval, allowed);
     }
 
     /// Whether a survey that has begun for the reason `first` also serves for `reason`. Only one for a delay measures
@@ -291,9 +293,8 @@ impl Handover {
     /// The other voters that are known to run. One that another member hears can vote, even if nothing from here reaches it.
     fn followers(&self, at: Moment<'_>) -> BTreeSet<NodeId> {
         let configuration = at.raft.configuration();
-        let is_relayed = |id: &NodeId| self.context.links().is_some_and(|links| links.routes().contains_key(id));
         let voters = configuration.voters.union(&configuration.outgoing).filter(|id| id.0 != self.context.ids.member);
-        voters.copied().filter(|id| at.contacts.since(*id, at.now).is_some() || is_relayed(id)).collect()
+        voters.copied().filter(|id| at.contacts.since(*id, at.now).is_some() || self.is_relayed(*id)).collect()
     }
 
     /// The other voters that respond to heartbeats, however slowly.
@@ -303,7 +304,26 @@ impl Handover {
         voters.filter(|id| self.leadership.delays.responded(*id).is_some_and(is_recent)).collect()
     }
 
+    /// The responders that this leader reaches without a relay.
+    fn linked(&self, at: Moment<'_>) -> BTreeSet<NodeId> {
+        let mut linked = self.responders(at);
+        linked.retain(|id| !self.is_relayed(*id));
+        linked
+    }
+
+    fn is_relayed(&self, id: NodeId) -> bool {
+        self.context.links().is_some_and(|links| links.routes().contains_key(&id))
+    }
+
+    /// Whether a link has come back during the survey, so that the best successor may have measured its fault.
+    fn is_survey_stale(&self, at: Moment<'_>) -> bool {
+        let is_stale = self.leadership.linked_before.as_ref().is_some_and(|before| !self.linked(at).is_subset(before));
+        mutant!(self.context.config.mutants, StaleSurveyCounts, when is_stale => return false);
+        is_stale
+    }
+
     fn survey(&mut self, at: Moment<'_>, reason: Reason, is_first: bool) {
+        self.leadership.linked_before = (is_first && reason.is_delay()).then(|| self.linked(at));
         let context = &self.context;
         let mut voters = if reason.is_delay() { self.responders(at) } else { self.followers(at) };
         voters.retain(|id| !self.leadership.reports.contains_key(id));
@@ -315,7 +335,7 @@ impl Handover {
             false => context.request_timeout(),
         };
         // The voters try to reach one unserved follower. Later surveys name the others, because it may be at fault itself.
-        let unserved = Vec::from_iter(voters.iter().filter(|id| self.seems_unserved(**id)));
+        let unserved = Vec::from_iter(voters.iter().filter(|id| self.leadership.unserved.is_suspect(**id)));
         let unserved = self.leadership.surveys.checked_rem(unserved.len()).map_or(0, |place| unserved[place].0);
         self.leadership.surveys += 1;
         let links = (reason.is_delay(), unserved);
@@ -323,19 +343,18 @@ impl Handover {
         self.leadership.phase = Phase::Surveying { reason, survey, may_repeat };
     }
 
-    fn seems_unserved(&self, id: NodeId) -> bool {
-        self.leadership.unserved.contains(id) || self.leadership.lags.of(id).is_some()
-    }
-
     /// Whether a follower's link is at fault. One that waits for its own disk is no better off under another leader.
     fn is_unserved(&self, id: NodeId) -> bool {
-        let Leadership { reports, unserved, lags, .. } = &self.leadership;
+        let Leadership { reports, unserved, .. } = &self.leadership;
         let Some(report) = reports.get(&id).filter(|it| it.is_synced && it.has_space) else { return false };
-        let is_late = lags.of(id).is_some_and(|lag| !survey::explains_lag(report, lag));
+        let is_late = unserved.lag(id).is_some_and(|lag| !survey::explains_lag(report, lag));
         mutant!(self.context.config.mutants, LateEntriesKeepLeader, when is_late => let is_late = false);
         // Any follower that is slow or far away stores nothing for a moment.
         let ticks = (SLOW_FOR / 2).div_duration_f32(self.context.config.heartbeat_interval) as u32;
-        is_late || unserved.has_contained(id, ticks.max(1))
+        let is_starved = unserved.loses_messages(id, ticks.max(1));
+        mutant!(self.context.config.mutants, BriefStarvationCounts,
+            when !is_starved && unserved.loses_messages(id, 1) => let is_starved = true);
+        is_late || is_starved
     }
 
     fn conclude(&mut self, at: Moment<'_>, reason: Reason, may_repeat: bool) -> Option<Action> {
@@ -353,6 +372,11 @@ impl Handover {
             reason != Reason::SlowLinks || self.context.config.transfer_slow_leader && self.has_been_slow(at.now);
         let action = self.action(at, reason, &view).filter(|_| is_allowed);
         if action.is_none() && may_repeat && has_silent_voter {
+            self.survey(at, reason, false);
+            return None;
+        }
+        if action.is_some() && self.is_survey_stale(at) {
+            self.leadership.reports.clear();
             self.survey(at, reason, false);
             return None;
         }

@@ -7,7 +7,6 @@ use evenkeel_raft::ready::{Write, WriteSeq};
 use tokio::sync::watch;
 
 use crate::disk::log::size_bytes;
-use crate::member::Context;
 
 /// The pending writes are a backlog if they need more than this many group commits.
 const GROUP_COMMITS_MAX: usize = 4;
@@ -52,13 +51,13 @@ impl PendingWrites {
     }
 
     /// Records that a write is passed to the WAL task.
-    pub(super) fn submit(&mut self, write: &Write, context: &Context) {
+    pub(super) fn submit(&mut self, write: &Write, now: impl FnOnce() -> Duration) {
         let (write, bytes) = (write.seq, size_bytes(&write.entries));
         self.sizes.push_back((write, bytes));
         self.bytes += bytes;
         self.submitted = write;
         if self.sample.is_none() {
-            self.begin_sample(context.now());
+            self.begin_sample(now());
         }
     }
 
@@ -69,14 +68,14 @@ impl PendingWrites {
     }
 
     /// Returns the newest durable write, unless it has been returned before.
-    pub(super) fn take_completed(&mut self, context: &Context) -> Option<WriteSeq> {
+    pub(super) fn take_completed(&mut self, now: impl FnOnce() -> Duration) -> Option<WriteSeq> {
         let write = Some(*self.persisted.borrow_and_update()).filter(|write| self.reported < *write)?;
         self.reported = write;
         while let Some((_, bytes)) = self.sizes.pop_front_if(|(pending, _)| *pending <= write) {
             self.bytes -= bytes;
         }
         if let Some(sample) = self.sample.filter(|sample| sample.write <= write) {
-            let now = context.now();
+            let now = now();
             if sample.has_entries {
                 self.last = (now.saturating_sub(sample.since), now);
             }
@@ -99,5 +98,28 @@ impl PendingWrites {
     pub(super) fn delay(&self, now: Duration, recently: Duration) -> Duration {
         let (duration, ended) = self.last;
         self.waited(now).max(if now.saturating_sub(ended) <= recently { duration } else { Duration::ZERO })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use evenkeel_raft::{Entry, Index, Payload, Term};
+
+    use super::*;
+
+    #[test]
+    fn only_a_write_with_entries_measures_the_disk() {
+        let (persist, persisted) = watch::channel(WriteSeq(0));
+        let mut writes = PendingWrites::new(persisted);
+        let entry = Entry { term: Term(1), index: Index(1), payload: Payload::Data([1].into()) };
+        let ms = Duration::from_millis;
+        let cases = [(vec![entry.clone()], 0..800, 800), (vec![], 800..801, 800), (vec![entry], 900..905, 5)];
+        for (seq, (entries, time, delay)) in (1..).map(WriteSeq).zip(cases) {
+            let write = Write { seq, hard_state: None, snapshot: None, entries, messages: Vec::new() };
+            writes.submit(&write, || ms(time.start));
+            persist.send_replace(seq);
+            assert_eq!(writes.take_completed(|| ms(time.end)), Some(seq));
+            assert_eq!(writes.delay(ms(time.end), ms(1_000)), ms(delay));
+        }
     }
 }

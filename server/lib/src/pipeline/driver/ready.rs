@@ -95,7 +95,7 @@ impl Driver {
             self.context.observe(Event::Appended { entries: &write.entries });
         }
         mutant!(let seq = write.seq);
-        self.writes.submit(&write, &self.context);
+        self.writes.submit(&write, || self.context.now());
         // If committed entries waited too, a member with a full WAL queue would apply only one batch per fsync.
         tokio::select! {
             biased;

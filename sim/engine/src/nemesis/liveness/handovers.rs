@@ -2,13 +2,12 @@
 //!
 //! A leader whose links to the whole quorum are far slower than the quorum's own must be replaced. The members of the quorum have no
 //! faults, so at most one of them may hand over for slowness: to a member with better links to the minority.
-//! A survey that has begun before the quorum's faults ended measures those too, so its handover does not count.
 
 use std::time::Duration;
 
 use evenkeel::env::Clock;
 use evenkeel_check::availability::NAME;
-use evenkeel_check::liveness::{Facts, excuse_for_staying};
+use evenkeel_check::liveness::excuse_for_staying;
 use evenkeel_scenario::cluster::Transport;
 
 use super::super::steps::Nemesis;
@@ -23,8 +22,6 @@ const TOLERATED_MIN: Duration = Duration::from_millis(100);
 const FACTOR: u32 = 4;
 /// The time that it has to hand over, by its own clock.
 const HANDOVER_MAX: Duration = Duration::from_secs(40);
-/// The server's request timeout is this plus two election timeouts.
-const REQUEST_TIMEOUT_BASE: Duration = Duration::from_secs(5);
 
 /// The beginning of a period in which no fault begins or ends.
 pub(super) struct Steady {
@@ -62,19 +59,12 @@ impl Nemesis {
             self.run_log.time().sleep(POLL_INTERVAL).await;
         }
         self.run_log.judges("handover: no flapping", None);
-        let has_led_on =
-            |member| self.stepped_down(member).is_none_or(|at| steady.began + self.survey_max(member) < at);
-        let has_moved = |member, before| before < self.slow_handovers(member) && has_led_on(member);
-        let moved = quorum.iter().zip(&steady.handovers).filter(|(member, before)| has_moved(**member, **before));
+        let moved =
+            quorum.iter().zip(steady.handovers).filter(|(member, before)| *before < self.slow_handovers(**member));
         if let [(one, _), (other, _), ..] = Vec::from_iter(moved)[..] {
             self.run_log
                 .report(NAME, format!("n{one} and n{other} have both handed over for slowness, in a steady network"));
         }
-    }
-
-    /// How long the member waits for the reports of a survey.
-    fn survey_max(&self, number: u64) -> Duration {
-        2 * (REQUEST_TIMEOUT_BASE + 2 * self.cluster.machine(number).config.election_timeout)
     }
 
     fn slow_handovers(&self, number: u64) -> u64 {

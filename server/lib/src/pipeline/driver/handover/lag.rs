@@ -3,15 +3,14 @@
 //! Entries use another connection than heartbeats, which alone may be slow. A measurement counts as late only if the entries are
 //! too small to fill a link. It counts ticks, because the process itself may have been paused.
 //!
-//! A survey cannot tell whether another leader's entries would be as late. An appointed leader therefore puts up with the lag of
-//! any follower, including its predecessor, until that follower has been timely for a while. A fault that a handover does not
-//! cure then causes no further one, even if it comes and goes.
+//! A survey cannot tell whether another leader's entries would be as late. An appointed leader therefore ignores the lag of
+//! any follower, including its predecessor, until that follower has been timely for a grace period. A fault that a handover does
+//! not cure then causes no further one, even if it comes and goes.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use evenkeel_proto::peer::Appointment;
-use evenkeel_raft::{Index, NodeId, Raft};
+use evenkeel_raft::{Index, Raft};
 
 use super::reason::{LIGHT_BYTES_PER_SECOND, SLOW_FOR};
 
@@ -20,54 +19,26 @@ const LATE_MAX: u32 = 3;
 /// A follower that lacks more entries than this is catching up, and is not measured.
 const ENTRIES_MAX: u64 = 256;
 /// After a handover for an unserved follower, a lag counts only once its follower has been timely for this long.
-const PATIENCE: Duration = Duration::from_secs(600);
+const GRACE_PERIOD: Duration = Duration::from_secs(600);
 
-/// The lags of one term's followers.
-#[derive(Default)]
-pub(super) struct Lags {
-    followers: BTreeMap<NodeId, Lag>,
-    patience: Option<Duration>,
+/// The grace period of an appointed leader. An operator accepts only the lags that exist when the term begins.
+pub(super) fn grace_period(appointment: &Appointment) -> Duration {
+    if appointment.is_requested { SLOW_FOR } else { GRACE_PERIOD }
 }
 
-impl Lags {
-    /// An operator accepts only the lags that exist when the term begins.
-    pub(super) fn after(appointment: Option<&Appointment>) -> Lags {
-        let patience = appointment.map(|it| if it.is_requested { SLOW_FOR } else { PATIENCE });
-        Lags { patience, ..Lags::default() }
-    }
-
-    /// `allowed` says how long each follower may take to store a small entry.
-    pub(super) fn tick(&mut self, raft: &Raft, tick: Duration, allowed: impl Fn(NodeId) -> Duration) {
-        self.followers.retain(|id, _| raft.progress().any(|(follower, _)| follower == *id));
-        for (id, progress) in raft.progress() {
-            let lag = self.followers.entry(id).or_insert_with(|| Lag { patience: self.patience, ..Lag::default() });
-            lag.tick(tick, allowed(id), Backlog::after(raft, progress.matched));
-        }
-    }
-
-    /// How long a follower takes to store small entries, if that is too long.
-    pub(super) fn of(&self, id: NodeId) -> Option<Duration> {
-        self.followers.get(&id)?.delay()
-    }
+/// The size of the entries after `matched`, unless they are too many to measure, or have been compacted.
+pub(super) fn backlog_bytes(raft: &Raft, matched: Index) -> Option<u64> {
+    let last = raft.last_index();
+    let size = |index| Some(raft.entry(Index(index))?.payload.size_bytes() as u64);
+    let is_short = last.0 <= matched.0 + ENTRIES_MAX;
+    if is_short { (matched.0 + 1..=last.0).map(size).sum() } else { None }
 }
 
-/// What a follower lacks at one tick.
+/// What a follower lacks at one tick: the entries after `matched`, up to `last`.
 #[derive(Clone, Copy)]
-struct Backlog {
-    matched: Index,
-    last: Index,
-    /// The size of the entries in between, unless they are too many to measure, or have been compacted.
-    bytes: Option<u64>,
-}
-
-impl Backlog {
-    fn after(raft: &Raft, matched: Index) -> Backlog {
-        let last = raft.last_index();
-        let size = |index| Some(raft.entry(Index(index))?.payload.size_bytes() as u64);
-        let is_short = last.0 <= matched.0 + ENTRIES_MAX;
-        let bytes = if is_short { (matched.0 + 1..=last.0).map(size).sum() } else { None };
-        Backlog { matched, last, bytes }
-    }
+pub(super) struct Backlog {
+    pub matched: Index,
+    pub last: Index,
 }
 
 /// The time that a follower takes to store the log up to an entry, from the tick at which that was new.
@@ -77,56 +48,67 @@ struct Measurement {
     waited: Duration,
 }
 
+/// The measurements of one follower.
 #[derive(Default)]
-struct Lag {
+pub(super) struct Lag {
     /// The end of the log at the last tick.
     last: Index,
     measurement: Option<Measurement>,
     /// The late measurements since the last timely one, and how long the last of them took.
     late: u32,
     last_late: Duration,
-    /// The time since then without a measurement that counts.
-    idle: Duration,
+    /// The time since then that no measurement has covered.
+    unmeasured_for: Duration,
     /// The time since the term began or the follower was last late.
-    quiet: Duration,
-    /// How long that time must be once before a lag counts.
-    patience: Option<Duration>,
+    timely_for: Duration,
+    /// A lag counts only after `timely_for` has once reached this.
+    grace_period: Option<Duration>,
 }
 
 impl Lag {
-    /// `tick` is the time since the last call, and `allowed` is how long a small entry may take.
-    fn tick(&mut self, tick: Duration, allowed: Duration, backlog: Backlog) {
-        self.quiet += tick;
+    pub(super) fn new(grace_period: Option<Duration>) -> Lag {
+        Lag { grace_period, ..Lag::default() }
+    }
+
+    /// `tick` is the time since the last call, `allowed` is how long a small entry may take, and `bytes` sums the backlog.
+    pub(super) fn tick(
+        &mut self,
+        tick: Duration,
+        allowed: Duration,
+        backlog: Backlog,
+        bytes: impl FnOnce() -> Option<u64>,
+    ) {
+        self.timely_for += tick;
         let has_grown = std::mem::replace(&mut self.last, backlog.last) < backlog.last;
-        match (&mut self.measurement, backlog.bytes) {
-            (Some(measurement), _) => measurement.waited += tick,
-            (None, Some(bytes)) if has_grown => {
-                self.measurement = Some(Measurement { index: backlog.last, bytes, waited: Duration::ZERO });
-            }
-            (None, _) => self.idle += tick,
+        if let Some(measurement) = &mut self.measurement {
+            measurement.waited += tick;
+        } else if has_grown && let Some(bytes) = bytes() {
+            self.measurement = Some(Measurement { index: backlog.last, bytes, waited: Duration::ZERO });
+        } else {
+            self.unmeasured_for += tick;
         }
         match self.measurement.take_if(|it| it.index <= backlog.matched) {
             Some(Measurement { waited, .. }) if waited <= allowed => {
                 self.late = 0;
-                self.patience.take_if(|patience| *patience <= self.quiet);
+                self.grace_period.take_if(|period| *period <= self.timely_for);
             }
             Some(Measurement { waited, bytes, .. }) if bytes <= light_bytes(waited - allowed) => {
                 self.late = self.late.saturating_add(1);
                 self.last_late = waited;
-                self.idle = Duration::ZERO;
-                self.quiet = Duration::ZERO;
+                self.unmeasured_for = Duration::ZERO;
+                self.timely_for = Duration::ZERO;
             }
-            Some(Measurement { waited, .. }) => self.idle += waited,
+            Some(Measurement { waited, .. }) => self.unmeasured_for += waited,
             None => {}
         }
-        if SLOW_FOR / 2 < self.idle {
+        if SLOW_FOR / 2 < self.unmeasured_for {
             self.late = 0;
         }
     }
 
-    /// How long the follower takes, if it lags and this leader does not put up with that.
-    fn delay(&self) -> Option<Duration> {
-        (LATE_MAX <= self.late && self.patience.is_none()).then_some(self.last_late)
+    /// How long the follower takes to store small entries, if that is too long and the grace period is over.
+    pub(super) fn delay(&self) -> Option<Duration> {
+        (LATE_MAX <= self.late && self.grace_period.is_none()).then_some(self.last_late)
     }
 }
 
@@ -142,8 +124,8 @@ mod tests {
     const TICK: Duration = Duration::from_millis(100);
 
     fn run(lag: &mut Lag, ticks: u32, (matched, last): (u64, u64), bytes: u64) {
-        let backlog = Backlog { matched: Index(matched), last: Index(last), bytes: Some(bytes) };
-        (0..ticks).for_each(|_| lag.tick(TICK, 3 * TICK, backlog));
+        let backlog = Backlog { matched: Index(matched), last: Index(last) };
+        (0..ticks).for_each(|_| lag.tick(TICK, 3 * TICK, backlog, || Some(bytes)));
     }
 
     /// Lets the follower store `count` entries of that size, each of which takes `ticks`.
@@ -193,8 +175,8 @@ mod tests {
     }
 
     #[test]
-    fn a_patient_leader_counts_a_lag_only_after_a_period_without_one() {
-        let mut lag = Lag { patience: Some(SLOW_FOR), ..Lag::default() };
+    fn a_lag_counts_only_after_a_grace_period_without_one() {
+        let mut lag = Lag::new(Some(SLOW_FOR));
         for (timely, counts) in [(90, false), (90, false), (110, true)] {
             store(&mut lag, timely, 100, 0);
             store(&mut lag, 9, 100, 10);

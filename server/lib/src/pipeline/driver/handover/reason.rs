@@ -101,7 +101,7 @@ impl Handover {
         // A follower's write is forwarded and then replicated.
         let wait = |link: Duration| link + link.max(at.disk_delay);
         let slowest_link = slowest(Delays::latest);
-        let has_unserved = followers.iter().any(|id| self.seems_unserved(*id));
+        let has_unserved = followers.iter().any(|id| self.leadership.unserved.is_suspect(*id));
         if let Some((accepted, until)) = &mut self.leadership.accepted
             && at.now < *until
         {

@@ -1,4 +1,4 @@
-//! Finds the followers that respond to heartbeats, but whose proposals or entries do not get through.
+//! Finds the followers that respond to heartbeats, but whose proposals or entries do not get through, or are [late](super::lag).
 //!
 //! Either end of such a link may be at fault. If the previous leader could not serve a follower either, it therefore counts only
 //! after this leader has served it.
@@ -6,15 +6,23 @@
 //! A successor must reach that follower with large requests, and stays if the problem continues.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use evenkeel_proto::peer::PendingProposal;
 use evenkeel_raft::{Index, NodeId, Raft, ReplicationState};
 
+use super::lag::{self, Backlog, Lag};
+
 /// A follower's proposals count as lost once it has reported so many as pending, and none has arrived.
 const PENDING_PROPOSALS_MAX: u32 = 3;
 
+/// How well one term's followers are served.
 #[derive(Default)]
-pub(super) struct Unserved(BTreeMap<NodeId, Follower>);
+pub(super) struct Unserved {
+    followers: BTreeMap<NodeId, Follower>,
+    /// The grace period with which each follower's lag begins.
+    grace_period: Option<Duration>,
+}
 
 #[derive(Default)]
 struct Follower {
@@ -28,17 +36,26 @@ struct Follower {
     starved_ticks: u32,
     /// The previous leader could not serve it, and this one has yet to receive a proposal, and to bring it up to date.
     is_inherited: (bool, bool),
+    lag: Lag,
+}
+
+impl Follower {
+    fn new(grace_period: Option<Duration>) -> Follower {
+        Follower { lag: Lag::new(grace_period), ..Follower::default() }
+    }
 }
 
 impl Unserved {
-    pub(super) fn inherit(followers: impl Iterator<Item = NodeId>) -> Unserved {
-        Unserved(followers.map(|id| (id, Follower { is_inherited: (true, true), ..Follower::default() })).collect())
+    /// `inherited` are the followers that the previous leader could not serve.
+    pub(super) fn new(inherited: impl Iterator<Item = NodeId>, grace_period: Option<Duration>) -> Unserved {
+        let follower = |id| (id, Follower { is_inherited: (true, true), ..Follower::new(grace_period) });
+        Unserved { followers: inherited.map(follower).collect(), grace_period }
     }
 
     pub(super) fn tick(&mut self, raft: &Raft, has_snapshot_stalled: bool) {
-        self.0.retain(|id, _| raft.progress().any(|(follower, _)| follower == *id));
+        self.followers.retain(|id, _| raft.progress().any(|(follower, _)| follower == *id));
         for (id, progress) in raft.progress() {
-            let follower = self.0.entry(id).or_default();
+            let follower = self.followers.entry(id).or_insert_with(|| Follower::new(self.grace_period));
             let is_still = std::mem::replace(&mut follower.matched, progress.matched) == progress.matched;
             let is_behind = progress.matched < raft.committed();
             let is_starved =
@@ -48,26 +65,40 @@ impl Unserved {
         }
     }
 
+    /// Follows [`Unserved::tick`]. `allowed` says how long each follower may take to store a small entry.
+    pub(super) fn measure_lags(&mut self, raft: &Raft, tick: Duration, allowed: impl Fn(NodeId) -> Duration) {
+        for (id, follower) in &mut self.followers {
+            let backlog = Backlog { matched: follower.matched, last: raft.last_index() };
+            follower.lag.tick(tick, allowed(*id), backlog, || lag::backlog_bytes(raft, backlog.matched));
+        }
+    }
+
     pub(super) fn received_proposal(&mut self, from: NodeId, bytes: u64) {
-        if let Some(follower) = self.0.get_mut(&from).filter(|follower| follower.pending_bytes / 2 <= bytes) {
+        if let Some(follower) = self.followers.get_mut(&from).filter(|follower| follower.pending_bytes / 2 <= bytes) {
             (follower.pending.1, follower.pending_bytes, follower.is_inherited.0) = (0, 0, false);
         }
     }
 
     pub(super) fn received_pending(&mut self, from: NodeId, PendingProposal { request_id, bytes }: PendingProposal) {
-        if let Some(follower) = self.0.get_mut(&from).filter(|follower| follower.pending.0 != request_id) {
+        if let Some(follower) = self.followers.get_mut(&from).filter(|follower| follower.pending.0 != request_id) {
             follower.pending_bytes = if follower.pending.1 == 0 { bytes } else { bytes.min(follower.pending_bytes) };
             follower.pending = (request_id, follower.pending.1.saturating_add(1));
         }
     }
 
-    pub(super) fn contains(&self, id: NodeId) -> bool {
-        self.has_contained(id, 1)
+    /// Whether a follower's messages seem to be lost or late at this tick.
+    pub(super) fn is_suspect(&self, id: NodeId) -> bool {
+        self.loses_messages(id, 1) || self.lag(id).is_some()
+    }
+
+    /// How long a follower takes to store small entries, if that is too long.
+    pub(super) fn lag(&self, id: NodeId) -> Option<Duration> {
+        self.followers.get(&id)?.lag.delay()
     }
 
     /// Whether a follower's proposals are lost, or it has stored nothing for `ticks`.
-    pub(super) fn has_contained(&self, id: NodeId, ticks: u32) -> bool {
-        self.0.get(&id).is_some_and(|it| {
+    pub(super) fn loses_messages(&self, id: NodeId, ticks: u32) -> bool {
+        self.followers.get(&id).is_some_and(|it| {
             let loses_proposals = PENDING_PROPOSALS_MAX <= it.pending.1 && !it.is_inherited.0;
             loses_proposals || ticks <= it.starved_ticks && !it.is_inherited.1
         })
@@ -75,7 +106,10 @@ impl Unserved {
 
     /// The followers that a successor inherits.
     pub(super) fn all(&self) -> impl Iterator<Item = NodeId> {
-        self.0.iter().filter(|(_, it)| PENDING_PROPOSALS_MAX <= it.pending.1 || 0 < it.starved_ticks).map(|(id, _)| *id)
+        self.followers
+            .iter()
+            .filter(|(_, it)| PENDING_PROPOSALS_MAX <= it.pending.1 || 0 < it.starved_ticks)
+            .map(|(id, _)| *id)
     }
 }
 
@@ -86,13 +120,13 @@ mod tests {
     #[test]
     fn only_a_proposal_of_a_similar_size_shows_that_a_follower_is_served() {
         let id = NodeId(2);
-        let mut unserved = Unserved([(id, Follower::default())].into());
+        let mut unserved = Unserved { followers: [(id, Follower::default())].into(), grace_period: None };
         for request_id in 1..=PENDING_PROPOSALS_MAX.into() {
             unserved.received_pending(id, PendingProposal { request_id, bytes: 2_000 });
             unserved.received_proposal(id, 100);
         }
-        assert!(unserved.contains(id));
+        assert!(unserved.is_suspect(id));
         unserved.received_proposal(id, 1_500);
-        assert!(!unserved.contains(id));
+        assert!(!unserved.is_suspect(id));
     }
 }
