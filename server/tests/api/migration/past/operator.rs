@@ -306,6 +306,9 @@ impl Operator {
 
     async fn restart(&mut self, minor: u32) {
         let is_crash = minor == self.minor;
+        // etcd stores its commit index only with the next entry. Without one, it would wait for the vote of a removed member.
+        let client = self.client(self.voter()).await;
+        retry("an entry", async || client.delete("absent", None).await).await;
         self.each(|node| if is_crash { node.kill() } else { drop(node.terminate()) });
         self.minor = minor;
         // etcd 3.7 takes the roles from the member list.
