@@ -143,6 +143,27 @@ def value_rots_without_repair(cluster):
     wait(f"{member.name} has repaired itself", lambda: member.metrics()["evenkeel_repairs_total"])
 
 
+@cause("EvenkeelIncarnationMismatch")
+def mounts_missing(cluster):
+    """After a power cut, a majority starts on empty directories and bootstraps again."""
+    intact, *others = cluster.members
+    for member in cluster.members:
+        member.kill()
+    for member in others:
+        member.data.rename(member.data.with_suffix(".unmounted"))
+        member.start()
+    for member in others:
+        member.wait_ready()
+    intact.start()
+    yield
+    for member in others:
+        member.kill()
+        member.data.rename(member.data.with_suffix(".mistaken"))
+        member.data.with_suffix(".unmounted").rename(member.data)
+    for member in others:
+        member.start()
+
+
 @cause("EvenkeelLimitNear", "EvenkeelLimitReached")
 def leases_leak(cluster):
     leases = []

@@ -5,6 +5,7 @@
 #![cfg(not(madsim))]
 #![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "reads the sources")]
 
+mod alerts;
 mod layers;
 mod links;
 
