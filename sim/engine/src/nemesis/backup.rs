@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use evenkeel::disk::backup::read::read_metadata;
 use evenkeel::env::{Event, Observer, Occasion, StateView};
 use evenkeel::restore::{self, Options, restore};
 use evenkeel_check::backup::{NAME, RestoredData};
@@ -56,6 +57,13 @@ impl Observer for Comparison {
     }
 }
 
+/// The applied index that a snapshot file records. Concurrent backups of one revision can differ in their leases and users.
+fn applied_index(file: &Bytes) -> Option<u64> {
+    let contents = read_metadata(file).ok()?;
+    let value = contents.other.get("meta")?.get(&b"consistent_index"[..])?;
+    Some(u64::from_be_bytes(value[..].try_into().ok()?))
+}
+
 impl Nemesis {
     /// Downloads a snapshot file from a member. Also returns the state from which the member made it.
     pub(super) async fn save(&self, number: u64) -> Result<(Bytes, Contents), String> {
@@ -78,7 +86,8 @@ impl Nemesis {
         if !self.run_log.is_checked(sent) {
             return Err("the cluster was rolled back, or a member had diverged".into());
         }
-        let source = self.cluster.machine(number).observer.backup_source(revision);
+        let observer = &self.cluster.machine(number).observer;
+        let source = applied_index(&file).and_then(|index| observer.backup_source(revision, index));
         if source.is_none() {
             self.run_log
                 .report(NAME, format!("a backup from n{number} is labelled r{revision}, but it is of another state"));

@@ -13,6 +13,7 @@ mod valid;
 use std::time::Duration;
 
 use evenkeel::env::Clock;
+use evenkeel_check::excuses::Cause;
 use evenkeel_check::rejections::Condition;
 use evenkeel_check::suite::PROTOCOL;
 use evenkeel_check::{MemberId, Observation};
@@ -152,6 +153,7 @@ impl Nemesis {
         let mut readers = Vec::new();
         let clock = &self.cluster.machine(number).clock;
         let began = clock.monotonic();
+        let sent = self.run_log.now();
         for _ in 0..SLOW_READERS {
             readers.extend(
                 self.within_timeout(async { SlowReader::start(self.connect(number).await?, below).await }).await,
@@ -175,9 +177,14 @@ impl Nemesis {
         };
         let lacks_memory = lacked_memory || may_lack_memory();
         let may_have_stalled = || began + STALL_TIMEOUT <= clock.monotonic();
+        let was_limited = || {
+            let age = self.run_log.now() - sent;
+            self.run_log.recent_excuse(Cause::ClientLimit, MemberId(number).into(), age).is_some()
+        };
+        let endings = readers.into_iter().map(|reader| reader.resume(lacks_memory, may_have_stalled, was_limited));
         let wrong = tokio::select! {
             biased;
-            endings = join_all(readers.into_iter().map(|reader| reader.resume(lacks_memory, may_have_stalled))) => endings.into_iter().flatten().next(),
+            endings = join_all(endings) => endings.into_iter().flatten().next(),
             is_overdue = self.request_is_overdue() => is_overdue.then(|| "does not complete a call that is read again".into()),
         };
         if !self.is_quiesced() {

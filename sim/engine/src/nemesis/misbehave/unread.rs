@@ -18,9 +18,10 @@ const CALLS_MAX: u64 = 3;
 const OPEN_WINDOW: u32 = 1 << 30;
 /// The size of the SHA-256 hash that follows a backup's file.
 const BACKUP_HASH_BYTES: u64 = 32;
-/// The gRPC codes `OK`, `DeadlineExceeded`, `FailedPrecondition`, `Unimplemented` and `Unavailable`.
+/// The gRPC codes `OK`, `DeadlineExceeded`, `ResourceExhausted`, `FailedPrecondition`, `Unimplemented` and `Unavailable`.
 const OK: &str = "0";
 const DEADLINE_EXCEEDED: &str = "4";
+const RESOURCE_EXHAUSTED: &str = "8";
 const FAILED_PRECONDITION: &str = "9";
 const UNIMPLEMENTED: &str = "12";
 const UNAVAILABLE: &str = "14";
@@ -76,8 +77,8 @@ impl Kind {
         [headers, data(stream, END_STREAM, &grpc_message(0, &message))]
     }
 
-    /// Checks a call that has ended with this status after these bytes.
-    fn check(self, status: &str, mut body: &[u8], may_abort: bool, is_learner: bool) -> Result<(), &'static str> {
+    /// Checks a call that has ended with this status after these bytes. The member may refuse it with the status `refusal`.
+    fn check(self, status: &str, mut body: &[u8], may_abort: bool, refusal: Option<&str>) -> Result<(), &'static str> {
         // These count the bytes of a backup, and otherwise keys.
         let mut received = 0;
         let mut announced = None;
@@ -103,7 +104,7 @@ impl Kind {
             DEADLINE_EXCEEDED if self == Kind::RangeWithDeadline => Ok(()),
             // A cluster below version 3.7 refuses this call before it begins.
             UNIMPLEMENTED if self == Kind::RangeStream && announced.is_none() => Ok(()),
-            FAILED_PRECONDITION if is_learner && announced.is_none() => Ok(()),
+            _ if refusal == Some(status) && announced.is_none() => Ok(()),
             UNAVAILABLE if may_abort => Ok(()),
             _ => Err("which has no cause"),
         }
@@ -147,8 +148,14 @@ impl SlowReader {
     }
 
     /// Reads until the connection has ended, or all calls except for watches have. Returns a description of a wrong ending.
-    /// `may_have_stalled` tells whether the calls are old enough to count as stalled.
-    pub async fn resume(mut self, lacks_memory: bool, may_have_stalled: impl Fn() -> bool) -> Option<String> {
+    /// `may_have_stalled` tells whether the calls are old enough to count as stalled, and `was_limited` whether the member has
+    /// had a limit on clients since they began.
+    pub async fn resume(
+        mut self,
+        lacks_memory: bool,
+        may_have_stalled: impl Fn() -> bool,
+        was_limited: impl Fn() -> bool,
+    ) -> Option<String> {
         // A deadline that expires in the middle of a message ends the call in the same ways.
         let has_deadline = self.calls.values().any(|(kind, _)| *kind == Kind::RangeWithDeadline);
         let may_abort = lacks_memory || has_deadline;
@@ -178,7 +185,10 @@ impl SlowReader {
                     aborted.extend(is_aborted.then_some(frame.stream));
                     let may_abort = may_abort || !is_aborted;
                     let is_learner = self.peer.says(RequestError::NotSupportedForLearner.text());
-                    let checked = kind.check(status, body, may_abort, is_learner);
+                    let is_limited = self.peer.says(RequestError::TooManyRequests.text()) && was_limited();
+                    let refusal =
+                        is_learner.then_some(FAILED_PRECONDITION).or(is_limited.then_some(RESOURCE_EXHAUSTED));
+                    let checked = kind.check(status, body, may_abort, refusal);
                     checked.err().map(|why| format!("the status {status}, {why}"))
                 }
                 // A client resumes a watch only after the first code, and repeats a request after the second.

@@ -117,10 +117,11 @@ impl MemberObserver {
         self.run_log.observe(Observation::Condition { member: self.number, condition, holds });
     }
 
-    /// Returns the state from which the member made its newest backup at this revision, and whether it knew a leader.
-    pub fn backup_source(&self, revision: i64) -> Option<(Contents, bool)> {
+    /// Returns the state from which the member made its newest backup at this revision and index, and whether it knew a leader.
+    pub fn backup_source(&self, revision: i64, index: u64) -> Option<(Contents, bool)> {
         let shown = self.shown.lock().expect("one thread");
-        shown.backups.iter().rfind(|(source, _)| source.store.revision().0 == revision).cloned()
+        let position = |source: &Contents| (source.store.revision().0, source.store.applied().0);
+        shown.backups.iter().rfind(|(source, _)| position(source) == (revision, index)).cloned()
     }
 
     /// Forgets what was known about the member's disk, which is being replaced. With `restored`, the next state that the
