@@ -383,7 +383,7 @@ pub mod ask {
         Padding(::prost::bytes::Bytes),
     }
 }
-/// The sender, which leads in this term, is about to make the receiver its successor.
+/// The sender, which leads in this term, is about to hand over, and the receiver may succeed it.
 #[allow(clippy::all)]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Appointment {

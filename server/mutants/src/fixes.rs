@@ -53,6 +53,10 @@ macro_rules! before_fixes { ($($first:tt)*) => { crate::known::after_known_bugs!
         "leadership keeps moving, because every leader's entries reach a follower late";
     BriefStarvationCounts = 290, "brief-starvation-counts", Own,
         "a leader hands over for a follower that has stored nothing for only a moment";
+    GracePeriodHidesOutage = 291, "grace-period-hides-outage", Own,
+        "a leader stays although its entries are so late that writes time out, because it has taken over shortly before";
+    FailedTransferIgnoresSlowVoter = 292, "failed-transfer-ignores-slow-voter", Own,
+        "a leader whose entries reach no quorum repeats a futile transfer for ever, because one voter's report takes longer than an election timeout";
     BenignSmallBatches = 54, "benign-small-batches", Benign,
         "a group commit omits the one pending write that is queued behind it";
     BenignExtraHeartbeat = 55, "benign-extra-heartbeat", Benign,

@@ -9,6 +9,7 @@
 //! That takes about two round trips. A link that merely has too little bandwidth therefore counts as overloaded.
 //! Slowness that all members share moves no leader, and neither does a follower that keeps restarting.
 
+mod appointment;
 mod decision;
 mod delays;
 mod lag;
@@ -117,8 +118,8 @@ pub(super) struct Handover {
     peer_rpcs: Arc<PeerRpcs>,
     transfers: Arc<Transfers>,
     leadership: Leadership,
-    /// The last announcement that this member is about to lead.
-    appointment: Option<Appointment>,
+    /// The last announcement that this member may be about to lead, and when it arrived.
+    appointment: Option<(Appointment, Duration)>,
     /// As a follower: the IDs of the pending proposals, and when to look at them again.
     pending: (Option<RangeInclusive<u64>>, Duration),
 }
@@ -139,7 +140,7 @@ impl Handover {
     /// Called when this member's role changes. `term` is the one in which it now leads.
     pub(super) fn begin(&mut self, term: Option<Term>) {
         let Some(term) = term else { return self.leadership = Leadership::default() };
-        let appointment = self.appointment.take().filter(|it| it.term == term.0 - 1);
+        let appointment = self.take_appointment(term);
         let grace_period = appointment.as_ref().map(lag::grace_period);
         mutant!(self.context.config.mutants, LateEntriesMoveLeaderAgain,
             when grace_period.is_some() => let grace_period = None);
@@ -147,24 +148,6 @@ impl Handover {
         let accepted = appointment.is_requested.then(|| (Duration::ZERO, self.context.now() + SLOW_FOR / 2));
         let unserved = Unserved::new(appointment.unserved.into_iter().map(NodeId), grace_period);
         self.leadership = Leadership { term, accepted, unserved, ..Leadership::default() };
-    }
-
-    /// Tells the successor what it must put up with. `is_requested` means that an operator has chosen it.
-    pub(super) fn appoint(&self, to: NodeId, is_requested: bool) {
-        // An operator may return leadership to the member whose links are at fault, which must not inherit its own verdict.
-        let Leadership { unserved, .. } = &self.leadership;
-        let is_passed_on = |id: &NodeId| {
-            let is_passed_on = !is_requested || unserved.loses_messages(*id, 1);
-            mutant!(self.context.config.mutants, UnservedFollowerIsHandedBack, when !is_passed_on => return true);
-            is_passed_on
-        };
-        let unserved = unserved.all().filter(is_passed_on).map(|id| id.0).collect();
-        let appointment = Appointment { term: self.leadership.term.0, is_requested, unserved };
-        rpcs::notify(&self.context, to, Question::Appointment(appointment));
-    }
-
-    pub(super) fn appointed(&mut self, appointment: Appointment) {
-        self.appointment = Some(appointment);
     }
 
     pub(super) fn sent(&mut self, to: NodeId, message: &Message) {
@@ -252,10 +235,16 @@ impl Handover {
         if !config.transfer_slow_leader {
             return;
         }
-        let tolerated = self.tolerated();
+        let delay_max = fitness::delay_max(&self.context);
+        let tolerated = (FACTOR * self.tolerated()).min(delay_max);
         let Leadership { unserved, delays, .. } = &mut self.leadership;
-        let allowed = |id| FACTOR * tolerated.max(delays.latest(id).max(delays.typical(id)).unwrap_or_default());
+        let allowed = |id| tolerated.max(FACTOR * delays.latest(id).max(delays.typical(id)).unwrap_or_default());
         unserved.measure_lags(raft, config.heartbeat_interval, allowed);
+        let are_commits_late = unserved.measure_commits(raft, config.heartbeat_interval, delay_max);
+        mutant!(config.mutants, GracePeriodHidesOutage, when are_commits_late => let are_commits_late = false);
+        if are_commits_late {
+            unserved.end_grace_period();
+        }
     }
 
     /// Whether a survey that has begun for the reason `first` also serves for `reason`. Only one for a delay measures
@@ -315,11 +304,12 @@ impl Handover {
         self.context.links().is_some_and(|links| links.routes().contains_key(&id))
     }
 
-    /// Whether a link has come back during the survey, so that the best successor may have measured its fault.
-    fn is_survey_stale(&self, at: Moment<'_>) -> bool {
-        let is_stale = self.leadership.linked_before.as_ref().is_some_and(|before| !self.linked(at).is_subset(before));
-        mutant!(self.context.config.mutants, StaleSurveyCounts, when is_stale => return false);
-        is_stale
+    /// The voters whose links have come back during the survey, so that either end may have measured the fault.
+    fn returned_links(&self, at: Moment<'_>) -> BTreeSet<NodeId> {
+        let Some(before) = &self.leadership.linked_before else { return BTreeSet::new() };
+        let returned = &self.linked(at) - before;
+        mutant!(self.context.config.mutants, StaleSurveyCounts, when !returned.is_empty() => return BTreeSet::new());
+        returned
     }
 
     fn survey(&mut self, at: Moment<'_>, reason: Reason, is_first: bool) {
@@ -371,11 +361,19 @@ impl Handover {
         let is_allowed =
             reason != Reason::SlowLinks || self.context.config.transfer_slow_leader && self.has_been_slow(at.now);
         let action = self.action(at, reason, &view).filter(|_| is_allowed);
-        if action.is_none() && may_repeat && has_silent_voter {
+        // After a failed transfer, the missing report may be all that keeps this leader from stepping down.
+        let transfers_again = matches!(action, Some(Action::Transfer(_))) && self.leadership.transferee.is_some();
+        mutant!(self.context.config.mutants, FailedTransferIgnoresSlowVoter,
+            when transfers_again && may_repeat && has_silent_voter => let transfers_again = false);
+        if (action.is_none() || transfers_again) && may_repeat && has_silent_voter {
             self.survey(at, reason, false);
             return None;
         }
-        if action.is_some() && self.is_survey_stale(at) {
+        if action.is_some()
+            && let returned = self.returned_links(at)
+            && !returned.is_empty()
+        {
+            returned.into_iter().for_each(|id| self.leadership.delays.begin_period_of(id));
             self.leadership.reports.clear();
             self.survey(at, reason, false);
             return None;
@@ -454,6 +452,9 @@ impl Handover {
         self.context.metrics.leader_handovers.with_label_values(&[label]).inc();
         if let (Reason::UnservedFollower, Action::Transfer(to) | Action::StepDown(to)) = (reason, action) {
             self.appoint(*to, false);
+        }
+        if let (Reason::UnservedFollower, Action::StepDown(to)) = (reason, action) {
+            self.appoint_other_voters(*to);
         }
         if reason == Reason::StalledReplication {
             *self.consensus.stepped_down.lock().expect("not poisoned") = Some(self.context.now());

@@ -76,6 +76,7 @@ impl Handover {
             voters,
             unreached,
             tolerated,
+            tolerated_by_successor: self.tolerated_by_default(),
             wait_max: fitness::delay_max(&self.context),
             mutants: config.mutants,
         }

@@ -86,6 +86,11 @@ impl Link {
         Some(if let Recheck::Shorter(round_trip) = self.recheck { Delay { round_trip, ..median } } else { median })
     }
 
+    fn begin_period(&mut self) {
+        self.delays.truncate(1);
+        self.recheck = Recheck::None;
+    }
+
     fn is_much_shorter(&self, round_trip: Duration) -> bool {
         self.typical().is_some_and(|typical| FACTOR * round_trip < typical.round_trip)
     }
@@ -146,10 +151,12 @@ impl Delays {
     }
 
     pub(super) fn begin_period(&mut self) {
-        for link in self.links.values_mut() {
-            link.delays.truncate(1);
-            link.recheck = Recheck::None;
-        }
+        self.links.values_mut().for_each(Link::begin_period);
+    }
+
+    /// Begins a period for one link, whose earlier windows have measured a fault that is over.
+    pub(super) fn begin_period_of(&mut self, to: NodeId) {
+        self.links.get_mut(&to).into_iter().for_each(Link::begin_period);
     }
 
     /// Lets the next heartbeat's round trip count for the whole period, if it is several times shorter.

@@ -5,7 +5,8 @@
 //!
 //! A survey cannot tell whether another leader's entries would be as late. An appointed leader therefore ignores the lag of
 //! any follower, including its predecessor, until that follower has been timely for a grace period. A fault that a handover does
-//! not cure then causes no further one, even if it comes and goes.
+//! not cure then causes no further one, even if it comes and goes. The grace period ends early if commits become so late that
+//! requests are about to time out, because a new fault would otherwise cause an outage for as long as it lasts.
 
 use std::time::Duration;
 
@@ -48,7 +49,7 @@ struct Measurement {
     waited: Duration,
 }
 
-/// The measurements of one follower.
+/// The measurements of one follower, or of the quorum that commits.
 #[derive(Default)]
 pub(super) struct Lag {
     /// The end of the log at the last tick.
@@ -109,6 +110,10 @@ impl Lag {
     /// How long the follower takes to store small entries, if that is too long and the grace period is over.
     pub(super) fn delay(&self) -> Option<Duration> {
         (LATE_MAX <= self.late && self.grace_period.is_none()).then_some(self.last_late)
+    }
+
+    pub(super) fn end_grace_period(&mut self) {
+        self.grace_period = None;
     }
 }
 

@@ -146,6 +146,11 @@ impl Handover {
         let (accepted, _) = self.leadership.accepted.unwrap_or_default();
         // An operator accepts a slow leader, but not one under which requests time out.
         let accepted = (WORSE_FACTOR * accepted).min(fitness::delay_max(&self.context) / 2);
-        TOLERATED_MIN.max(self.context.config.heartbeat_interval).max(accepted)
+        self.tolerated_by_default().max(accepted)
+    }
+
+    /// What a leader tolerates if no operator has chosen it.
+    pub(super) fn tolerated_by_default(&self) -> Duration {
+        TOLERATED_MIN.max(self.context.config.heartbeat_interval)
     }
 }

@@ -49,6 +49,8 @@ pub(super) struct View {
     pub unreached: BTreeSet<NodeId>,
     /// A client that waits no longer than this is served well.
     pub tolerated: Duration,
+    /// The same limit under a successor, which does not inherit what an operator has accepted for this leader.
+    pub tolerated_by_successor: Duration,
     /// Longer waits than this are all equally bad.
     pub wait_max: Duration,
     pub mutants: Mutants,
@@ -78,14 +80,14 @@ impl View {
 
     /// Whether `one` serves some voter's clients several times faster than `other`, which serves them badly, and makes no
     /// others' clients wait much longer. They may wait longer if `one` thereby ends an outage for the slowest.
-    fn is_better(&self, one: &Service, other: &Service) -> bool {
+    fn is_better(&self, one: &Service, other: &Service, tolerated: Duration) -> bool {
         if one.condition != Condition::Sound || other.condition != Condition::Sound {
             return one.condition < other.condition.min(Condition::Unfit);
         }
         let waits = || one.waits.iter().copied().zip(other.waits.iter().copied());
-        mutant!(self.mutants, SharedSlownessMovesLeader => return waits().any(|(_, old)| self.tolerated < old));
-        let gains = waits().any(|(new, old)| self.tolerated < old && new < old / FACTOR);
-        let loses = waits().any(|(new, old)| self.tolerated < new && old.saturating_mul(FACTOR) / 2 < new);
+        mutant!(self.mutants, SharedSlownessMovesLeader => return waits().any(|(_, old)| tolerated < old));
+        let gains = waits().any(|(new, old)| tolerated < old && new < old / FACTOR);
+        let loses = waits().any(|(new, old)| tolerated < new && old.saturating_mul(FACTOR) / 2 < new);
         let ends_outage = waits().next_back().is_some_and(|(new, old)| self.wait_max <= old && new < old / FACTOR);
         mutant!(self.mutants, SmallLossKeepsOutage, when ends_outage && loses => let ends_outage = false);
         gains && (!loses || ends_outage)
@@ -106,7 +108,7 @@ impl View {
     pub(super) fn improvements(&self) -> BTreeSet<NodeId> {
         let own = self.service(self.leader);
         let others = self.voters.keys().filter(|id| **id != self.leader && self.configuration.voters.contains(id));
-        others.copied().filter(|id| self.is_better(&self.service(*id), &own)).collect()
+        others.copied().filter(|id| self.is_better(&self.service(*id), &own, self.tolerated)).collect()
     }
 
     /// The best of those. One that another voter would outdo is no successor, because it would hand over again.
@@ -120,7 +122,7 @@ impl View {
         // A leader that fails does not wait for the voters to measure their links.
         let knows_links = self.voters[&self.leader].condition == Condition::Sound;
         let outdoes = |one: &Service, other: &Service| match knows_links {
-            true => self.is_better(one, other),
+            true => self.is_better(one, other, self.tolerated_by_successor),
             false => one.condition < other.condition,
         };
         let rivals = Vec::from_iter(self.voters.keys().copied().filter(is_eligible).map(|id| self.service(id)));

@@ -22,6 +22,8 @@ pub(super) struct Unserved {
     followers: BTreeMap<NodeId, Follower>,
     /// The grace period with which each follower's lag begins.
     grace_period: Option<Duration>,
+    /// The lag of the commit index, which can end the grace period.
+    commits: Lag,
 }
 
 #[derive(Default)]
@@ -49,7 +51,7 @@ impl Unserved {
     /// `inherited` are the followers that the previous leader could not serve.
     pub(super) fn new(inherited: impl Iterator<Item = NodeId>, grace_period: Option<Duration>) -> Unserved {
         let follower = |id| (id, Follower { is_inherited: (true, true), ..Follower::new(grace_period) });
-        Unserved { followers: inherited.map(follower).collect(), grace_period }
+        Unserved { followers: inherited.map(follower).collect(), grace_period, commits: Lag::default() }
     }
 
     pub(super) fn tick(&mut self, raft: &Raft, has_snapshot_stalled: bool) {
@@ -71,6 +73,21 @@ impl Unserved {
             let backlog = Backlog { matched: follower.matched, last: raft.last_index() };
             follower.lag.tick(tick, allowed(*id), backlog, || lag::backlog_bytes(raft, backlog.matched));
         }
+    }
+
+    /// Whether commits keep taking longer than is `allowed` during a grace period. Called at every tick.
+    pub(super) fn measure_commits(&mut self, raft: &Raft, tick: Duration, allowed: Duration) -> bool {
+        if self.grace_period.is_none() {
+            return false;
+        }
+        let backlog = Backlog { matched: raft.committed(), last: raft.last_index() };
+        self.commits.tick(tick, allowed, backlog, || lag::backlog_bytes(raft, backlog.matched));
+        self.commits.delay().is_some()
+    }
+
+    pub(super) fn end_grace_period(&mut self) {
+        self.grace_period = None;
+        self.followers.values_mut().for_each(|follower| follower.lag.end_grace_period());
     }
 
     pub(super) fn received_proposal(&mut self, from: NodeId, bytes: u64) {
@@ -120,7 +137,7 @@ mod tests {
     #[test]
     fn only_a_proposal_of_a_similar_size_shows_that_a_follower_is_served() {
         let id = NodeId(2);
-        let mut unserved = Unserved { followers: [(id, Follower::default())].into(), grace_period: None };
+        let mut unserved = Unserved { followers: [(id, Follower::default())].into(), ..Unserved::default() };
         for request_id in 1..=PENDING_PROPOSALS_MAX.into() {
             unserved.received_pending(id, PendingProposal { request_id, bytes: 2_000 });
             unserved.received_proposal(id, 100);

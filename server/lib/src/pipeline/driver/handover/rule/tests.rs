@@ -19,6 +19,7 @@ fn cluster(size: u64, link: impl Fn(u64, u64) -> u64) -> View {
         voters: ids().map(voter).collect(),
         unreached: BTreeSet::new(),
         tolerated: ms(100),
+        tolerated_by_successor: ms(100),
         wait_max: ms(3_500),
         mutants: Mutants::NONE,
     }
@@ -47,6 +48,17 @@ fn a_leader_hands_over_only_if_another_voter_is_several_times_faster() {
     for (size, links, expected, why) in rows {
         assert_eq!(successors(&cluster(size, links)), expected, "{why}");
     }
+}
+
+#[test]
+fn a_leader_that_may_be_slow_chooses_no_successor_that_would_hand_over_again() {
+    let mut view = cluster(5, |one, other| match (one, other) {
+        (1, 2) => 2_000,
+        (2, 3 | 5) => 220,
+        _ => 1,
+    });
+    view.tolerated = ms(1_000);
+    assert_eq!(successors(&view), [4]);
 }
 
 #[test]
