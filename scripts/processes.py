@@ -16,15 +16,13 @@ import time
 import urllib.request
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 ROOT = Path(__file__).resolve().parents[1]
 WAIT_TIMEOUT_S = 180
 CALL_TIMEOUT_S = 30
 # These are below the ephemeral ports, so that no outgoing connection takes the port of a process that is starting.
 PORTS = range(12000, 20000)
-
-T = TypeVar("T")
 
 
 class Failure(Exception):
@@ -36,7 +34,7 @@ def expect(actual: object, expected: object, what: str) -> None:
         raise Failure(f"{what}: expected {expected!r}, found {actual!r}")
 
 
-def wait(what: str, condition: Callable[[], T | None]) -> T:
+def wait[T](what: str, condition: Callable[[], T | None]) -> T:
     """Returns the first true result of `condition`. A server that does not respond yet counts as false."""
     deadline = time.monotonic() + WAIT_TIMEOUT_S
     while time.monotonic() < deadline:

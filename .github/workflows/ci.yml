@@ -18,24 +18,30 @@ jobs:
     timeout-minutes: 90
     # Debian 12 packages etcdctl 3.4. Some tests create namespaces, which needs a privileged container.
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --privileged --init
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           # The upgrade test builds the last release from the history.
           fetch-depth: 0
-      - uses: actions/setup-go@v5
+      - uses: actions/setup-go@v6
         with:
-          go-version: stable
+          go-version: "1.27"
           cache: false
+      - uses: actions/setup-python@v7
+        with:
+          python-version-file: .python-version
+      - uses: actions/setup-node@v7
+        with:
+          node-version: 26
       - uses: mamba-org/setup-micromamba@v2
       - name: Install the toolchain
         run: |
           git config --global --add safe.directory "$GITHUB_WORKSPACE"
           rustup component add clippy rustfmt
           apt-get -qq update
-          apt-get -qq install --no-install-recommends python3-venv npm procps
+          apt-get -qq install --no-install-recommends procps
       - uses: actions/cache@v4
         with:
           # See scripts/build-cache.

@@ -17,29 +17,39 @@ jobs:
     timeout-minutes: 180
     # Debian 12 packages etcdctl 3.4.
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --init
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           fetch-depth: 0
-      - uses: actions/setup-go@v5
+      - uses: actions/setup-go@v6
         with:
-          go-version: stable
+          go-version: "1.27"
           cache: false
+      - uses: actions/setup-python@v7
+        with:
+          python-version-file: .python-version
+      - uses: actions/setup-node@v7
+        with:
+          node-version: 26
+      - uses: actions/setup-java@v5
+        with:
+          distribution: temurin
+          java-version: 25
       - name: Install the tools of the other clients
         run: |
           git config --global --add safe.directory "$GITHUB_WORKSPACE"
           apt-get -qq update
-          apt-get -qq install --no-install-recommends default-jdk-headless maven npm procps python3-venv
+          apt-get -qq install --no-install-recommends maven procps
       - run: scripts/check-long
 
   parser-fuzzing:
     runs-on: ubuntu-24.04
     timeout-minutes: 120
-    container: rust:1.95-bookworm
+    container: rust:1.100-bookworm
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - run: scripts/fuzz
       - if: failure()
         uses: actions/upload-artifact@v4
@@ -53,22 +63,22 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 60
     steps:
-      - uses: actions/checkout@v4
-      - uses: actions/setup-go@v5
+      - uses: actions/checkout@v7
+      - uses: actions/setup-go@v6
         with:
-          go-version: stable
+          go-version: "1.27"
           cache: false
       - name: Install the tools
         run: |
-          rustup toolchain install 1.95.0 --profile minimal
-          rustup default 1.95.0
+          rustup toolchain install 1.100.1 --profile minimal
+          rustup default 1.100.1
           sudo apt-get -qq update
           sudo apt-get -qq install crun debian-archive-keyring debootstrap lintian podman systemd-container
       # The package is tested on Debian 12, so its programs must be linked against that release's C library.
       - name: Build the server and the backup agent
         run: >
           docker run --rm --volume "$PWD:/source:ro" --volume "$RUNNER_TEMP/target:/target" --workdir /source
-          rust:1.95-bookworm cargo build --locked --release -p evenkeel -p evenkeel-backup --target-dir /target
+          rust:1.100-bookworm cargo build --locked --release -p evenkeel -p evenkeel-backup --target-dir /target
       - run: scripts/package-build --no-tools amd64 "$RUNNER_TEMP/target/release/evenkeel" "" "" "$RUNNER_TEMP/target/release/evenkeel-backup"
       - run: scripts/package amd64
       - run: sudo scripts/package-test amd64 deb image
@@ -81,15 +91,15 @@ jobs:
       MIRIFLAGS: -Zmiri-permissive-provenance -Zmiri-disable-isolation
       PROPTEST_CASES: "8"
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - run: rustup toolchain install nightly --profile minimal --component miri,rust-src
       - run: cargo +nightly miri test -p evenkeel-allocator
 
   dependency-audit:
     runs-on: ubuntu-24.04
     timeout-minutes: 20
-    container: rust:1.95-bookworm
+    container: rust:1.100-bookworm
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - run: cargo install --locked cargo-audit
       - run: cargo audit

@@ -23,31 +23,38 @@ macro_rules! package {
 
 package!(
     /// etcd's services KV, Watch, Lease, Cluster, Maintenance and Auth, and the payload of a log entry.
-    etcdserverpb, "etcdserverpb"
+    etcdserverpb,
+    "etcdserverpb"
 );
 package!(
     /// Key-value pairs and events.
-    mvccpb, "mvccpb"
+    mvccpb,
+    "mvccpb"
 );
 package!(
     /// Users, roles and permissions.
-    authpb, "authpb"
+    authpb,
+    "authpb"
 );
 package!(
     /// Membership requests, as stored in Raft log entries.
-    membershippb, "membershippb"
+    membershippb,
+    "membershippb"
 );
 package!(
     /// The Election service.
-    v3electionpb, "v3electionpb"
+    v3electionpb,
+    "v3electionpb"
 );
 package!(
     /// The Lock service.
-    v3lockpb, "v3lockpb"
+    v3lockpb,
+    "v3lockpb"
 );
 package!(
     /// gRPC's health service.
-    health, "grpc.health.v1"
+    health,
+    "grpc.health.v1"
 );
 
 // The modules must be nested like their protobuf packages, because the generated code uses relative paths to etcd's
@@ -55,19 +62,23 @@ package!(
 mod evenkeel {
     package!(
         /// The stream of applied changes, which `evenkeel-backup` reads.
-        changes, "evenkeel.changes"
+        changes,
+        "evenkeel.changes"
     );
     package!(
         /// The peer protocol between members.
-        peer, "evenkeel.peer"
+        peer,
+        "evenkeel.peer"
     );
     package!(
         /// The cluster metadata in checkpoints and membership changes.
-        store, "evenkeel.store"
+        store,
+        "evenkeel.store"
     );
     package!(
         /// The service behind `evenkeel top`.
-        top, "evenkeel.top"
+        top,
+        "evenkeel.top"
     );
 }
 

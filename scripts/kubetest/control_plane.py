@@ -49,7 +49,7 @@ class ApiServer(Kubernetes):
         with self.open(method, path, body, accept) as response:
             return json.load(response)
 
-    def watch(self, path: str, query: str, accept: str = JSON) -> Generator[Any, None, None]:
+    def watch(self, path: str, query: str, accept: str = JSON) -> Generator[Any]:
         with self.open("GET", f"{path}?watch=1&{query}", accept=accept) as response:
             yield from map(json.loads, response)
 

@@ -14,7 +14,7 @@ class Metrics:
     values: dict[Series, float]
 
     @classmethod
-    def parse(cls, texts: Iterable[str]) -> "Metrics":
+    def parse(cls, texts: Iterable[str]) -> Metrics:
         """Returns the sum of the metrics in `texts`."""
         values: dict[Series, float] = defaultdict(float)
         for text in texts:
@@ -22,7 +22,7 @@ class Metrics:
                 values[name, frozenset(re.findall(r'(\w+)="([^"]*)"', labels))] += float(value)
         return cls(values)
 
-    def __sub__(self, earlier: "Metrics") -> "Metrics":
+    def __sub__(self, earlier: Metrics) -> Metrics:
         return Metrics({series: value - earlier.values.get(series, 0) for series, value in self.values.items()})
 
     def sum_by(self, name: str, *labels: str, **patterns: str) -> dict[tuple[str, ...], float]:

@@ -24,7 +24,7 @@ const EXAMPLES: &str = "write a time such as \"2027-01-31 14:05:30\", \"14:05 UT
 /// Shows milliseconds since the Unix epoch in the local time zone, in a form that [`parse`] accepts.
 pub fn show(time: u64) -> String {
     let time = Timestamp::from_millisecond(time as i64).unwrap_or(Timestamp::MAX);
-    time.to_zoned(TimeZone::system()).strftime("%Y-%m-%dT%H:%M:%S%.3f%:z").to_string()
+    time.to_zoned_datetime(TimeZone::system()).strftime("%Y-%m-%dT%H:%M:%S%.3f%:z").to_string()
 }
 
 /// A system without a zone has UTC, but a `TZ` that names none is a mistake.

@@ -30,8 +30,8 @@ pub fn server() -> PathBuf {
         return named.into();
     }
     let test = std::env::current_exe().expect("a test knows its own program");
-    let profile = test.ancestors().nth(2).expect("test programs are in PROFILE/deps");
-    let built = profile.join("evenkeel");
+    let profile = test.ancestors().find(|directory| directory.join(".cargo-lock").exists());
+    let built = profile.expect("this test is outside Cargo's directories; set EVENKEEL_TEST_SERVER").join("evenkeel");
     assert!(built.exists(), "{} is missing; run `cargo build -p evenkeel`", built.display());
     built
 }

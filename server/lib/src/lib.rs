@@ -101,6 +101,7 @@ pub struct Server {
 /// Starts a member. It recovers from its disk, connects to its peers and listens for clients, and it serves them as
 /// soon as it has published its attributes to the cluster.
 pub async fn serve(config: Config, env: Env) -> Result<Server, ServeError> {
+    #[allow(unreachable_code, reason = "binding a simulated port cannot fail")]
     let listeners = ports::bind(&config, &env).await.map_err(|e| ServeError::Listen(e.to_string()))?;
     serve_on(listeners, config, env).await
 }

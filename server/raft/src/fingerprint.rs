@@ -14,8 +14,7 @@ impl Hash for Raft {
     fn hash<H: Hasher>(&self, hasher: &mut H) {
         let Raft { config, configurations, hard_state, state, ticks, random: _, log, pending_writes, .. } = self;
         (configurations, hard_state, state, log, pending_writes, self.missing, self.contradicted_by).hash(hasher);
-        let Raft { committed, delivered, applied, messages, read_states, snapshots_wanted, prev_soft_state: _, .. } =
-            self;
+        let Raft { committed, delivered, applied, messages, read_states, snapshots_wanted, .. } = self;
         (committed, self.last_protected(), delivered, applied, messages, read_states, snapshots_wanted).hash(hasher);
         let Ticks { elapsed, timeout: _, since_heartbeat, leaderless: _, fast_timeouts_left, abstention_left } = ticks;
         match state {

@@ -76,16 +76,16 @@ async fn watchers_share_one_watch_and_lose_nothing_when_members_fail_or_they_rea
     }
     proxy.has_member_watches(1).await;
     assert_eq!(metric(&proxy.url, "/proxy/metrics", "etcd_grpc_proxy_watchers_coalescing_total"), 9.0);
-    for at in 0..3 {
-        cluster.nodes[at].kill();
+    for (at, node) in cluster.nodes.iter_mut().enumerate() {
+        node.kill();
         let key = "compare { key: 'a' target: VERSION version: VERSION } success { request_put { key: 'a' } }";
         let once = key.replace("version: VERSION", &format!("version: {}", at + 1));
         until("a write succeeds", async || proxy.rpc.call("KV/Txn", &once).await.is_ok()).await;
         for watch in &mut watches {
             assert_eq!(revisions(watch, 1).await, [3 + at as u32]);
         }
-        cluster.nodes[at].start();
-        cluster.nodes[at].logged(support::READY);
+        node.start();
+        node.logged(support::READY);
     }
 
     // The second watcher does not read until the first is far ahead of what the proxy buffers.

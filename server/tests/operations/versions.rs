@@ -127,11 +127,11 @@ async fn a_cluster_rolls_up_and_down_and_loses_nothing() {
     let writer = Writer::start(cluster.endpoints());
     writer.goes_on().await;
 
-    for index in 0..3 {
+    for (index, node) in cluster.nodes.iter_mut().enumerate() {
         let last = index == 2;
-        restart(&mut cluster.nodes[index], "3.7");
+        restart(node, "3.7");
         writer.goes_on().await;
-        let told = status(&cluster.nodes[index].endpoint).await.expect("it serves");
+        let told = status(&node.endpoint).await.expect("it serves");
         assert_eq!(told.version, "3.7.3");
         assert!(last || told.storage_version == "3.6.0", "not everybody is at 3.7: {told:?}");
     }

@@ -128,7 +128,7 @@ impl<'a> Runner<'a> {
         if outcome.status != Status::Passed {
             self.report(&outcome, "")?;
         }
-        self.baseline = Some(outcome.summary.activity).filter(|_| outcome.status == Status::Passed);
+        self.baseline = (outcome.status == Status::Passed).then_some(outcome.summary.activity);
         Ok(())
     }
 
@@ -158,7 +158,7 @@ impl<'a> Runner<'a> {
                 self.printer.say("The program failed beside a second run, but passes alone. Using --jobs 1.")?;
             }
         }
-        self.baseline = Some(outcomes[0].summary.activity.clone()).filter(|_| outcomes[0].status == Status::Passed);
+        self.baseline = (outcomes[0].status == Status::Passed).then(|| outcomes[0].summary.activity.clone());
         Ok(outcomes.remove(0))
     }
 

@@ -285,8 +285,9 @@ impl Sim {
                 .ok_or(format!("EVENKEEL_SEEDS={text} is neither a seed nor a range such as 0..2000."))?,
             Err(_) => self.seeds.clone(),
         };
-        // Cargo puts a test binary into PROFILE/deps.
-        let directory = binary.ancestors().nth(2).unwrap_or(&binary).join("evenkeel-test");
+        // Cargo keeps this file in the directory of a profile, such as target/debug.
+        let profile = binary.ancestors().find(|directory| directory.join(".cargo-lock").exists());
+        let directory = profile.map_or_else(|| binary.with_file_name("evenkeel-test"), |it| it.join("evenkeel-test"));
         Ok(json!({
             "version": env!("CARGO_PKG_VERSION"),
             "spec": {"programs": Vec::from_iter(programs), "is_strict": self.is_strict, "rules": self.rules,

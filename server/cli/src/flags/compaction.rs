@@ -49,7 +49,7 @@ pub(super) fn keep(values: &Values, warnings: &mut Vec<String>) -> Result<Option
         },
     };
     if by_time {
-        return Ok(Some(CompactionRetention::Time(time)).filter(|_| !time.is_zero()));
+        return Ok((!time.is_zero()).then_some(CompactionRetention::Time(time)));
     }
     let count = i64::try_from(time.as_nanos()).unwrap_or(i64::MAX);
     if 0 < count {

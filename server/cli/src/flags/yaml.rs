@@ -62,8 +62,7 @@ pub(super) fn read(text: &str) -> Result<Node, String> {
     let mut reader = Reader { events: Parser::new_from_str(text), anchors: BTreeMap::new(), nodes: 0 };
     let mut root = None;
     while let Some((event, span)) = reader.next()? {
-        let starts =
-            matches!(event, Event::Scalar(..) | Event::SequenceStart(..) | Event::MappingStart(..) | Event::Alias(_));
+        let starts = event.is_node();
         if starts && root.is_some() {
             return Err(format!(
                 "a second document begins at line {}; only one is read: remove the others",
@@ -95,15 +94,15 @@ impl<'t> Reader<'t> {
     fn node(&mut self, event: Event<'t>, span: Span) -> Result<Node, String> {
         self.count(1)?;
         let (anchor, node) = match event {
-            Event::Scalar(text, style, anchor, tag) => {
+            Event::Scalar { value, style, anchor_id, tag, .. } => {
                 let is_text = tag.is_some_and(|tag| Tag::is_yaml_core_schema_tag(&tag, "str"));
-                let is_plain = style == ScalarStyle::Plain && !is_text;
-                (anchor, Node::Text(Text { text: text.into_owned(), is_plain }))
+                let is_plain = matches!(style, ScalarStyle::Plain { .. }) && !is_text;
+                (anchor_id, Node::Text(Text { text: value.into_owned(), is_plain }))
             }
-            Event::SequenceStart(_, anchor, _) => (anchor, self.list()?),
-            Event::MappingStart(_, anchor, _) => (anchor, self.map()?),
-            Event::Alias(anchor) => {
-                let node = self.anchors.get(&anchor).cloned();
+            Event::SequenceStart { anchor_id, .. } => (anchor_id, self.list()?),
+            Event::MappingStart { anchor_id, .. } => (anchor_id, self.map()?),
+            Event::Alias { anchor_id, .. } => {
+                let node = self.anchors.get(&anchor_id).cloned();
                 let node = node.ok_or_else(|| {
                     format!("an alias refers to a node that contains it at line {}", span.start.line())
                 })?;
@@ -127,7 +126,7 @@ impl<'t> Reader<'t> {
     fn item(&mut self) -> Result<Option<(Node, usize)>, String> {
         loop {
             match self.next()? {
-                None | Some((Event::SequenceEnd | Event::MappingEnd, _)) => return Ok(None),
+                None | Some((Event::SequenceEnd { .. } | Event::MappingEnd { .. }, _)) => return Ok(None),
                 Some((event, span)) if event.is_node() => {
                     return self.node(event, span).map(|node| Some((node, span.start.line())));
                 }

@@ -81,10 +81,10 @@ fn prepare(mut file: &File) {
     if let Err(error) = file.set_permissions(Permissions::from_mode(0o600)) {
         tracing::warn!(%error, "cannot set the mode of the audit log to 0600; check the owner of the file");
     }
-    let mut last = [b'\n'];
+    let mut last = *b"\n";
     let length = file.metadata().map_or(0, |it| it.len());
     _ = file.read_at(&mut last, length.saturating_sub(1));
-    if last != [b'\n'] {
+    if last != *b"\n" {
         _ = file.write_all(b"\n");
     }
 }

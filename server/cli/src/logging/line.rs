@@ -186,7 +186,7 @@ fn escaped(text: String) -> String {
 
 /// Go's `2006-01-02T15:04:05.000000Z0700`.
 pub(super) fn timestamp(since_epoch: Duration, zone: &TimeZone) -> String {
-    let time = Timestamp::UNIX_EPOCH.checked_add(since_epoch).unwrap_or(Timestamp::MAX).to_zoned(zone.clone());
+    let time = Timestamp::UNIX_EPOCH.checked_add(since_epoch).unwrap_or(Timestamp::MAX).to_zoned_datetime(zone.clone());
     time.strftime(if time.offset().is_zero() { "%FT%T%.6fZ" } else { "%FT%T%.6f%z" }).to_string()
 }
 

@@ -154,7 +154,7 @@ impl World {
         let data = hasher.finish();
         let from_flags = members.cluster_id();
         let served = file.replica.members.iter().filter(|it| it.has_served()).map(|it| name(it.machine));
-        let source = Some(&file.record).filter(|_| !file.replica.log.is_empty());
+        let source = (!file.replica.log.is_empty()).then_some(&file.record);
         let (record, given) = match tool {
             Tool::Own => (Record::restored(from_flags ^ data, None, source).with_source(served.collect()), Name::None),
             Tool::Etcdutl => (Record::restored(from_flags, Some(data), source), Name::Given),

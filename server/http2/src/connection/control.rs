@@ -41,7 +41,7 @@ impl Connection {
             }
             return Ok(None);
         }
-        for pair in payload.chunks_exact(SETTING_BYTES) {
+        for pair in payload.as_chunks::<SETTING_BYTES>().0 {
             let value = number(&pair[2..]);
             match u16::from_be_bytes([pair[0], pair[1]]) {
                 setting::HEADER_TABLE_SIZE => self.output.encoder.allow(value as usize),

@@ -127,7 +127,7 @@ impl Weight {
             let fits = bytes == 0 || now == 0 || now.saturating_add(bytes) <= max;
             fits.then(|| now.saturating_add(bytes))
         };
-        held.fetch_update(Ordering::Relaxed, Ordering::Relaxed, more).ok()?;
+        held.try_update(Ordering::Relaxed, Ordering::Relaxed, more).ok()?;
         Some(Weight { held: Arc::clone(held), bytes })
     }
 }

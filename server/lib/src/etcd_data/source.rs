@@ -131,7 +131,7 @@ impl EtcdDirectory {
     pub(super) fn hard_state(&self) -> HardState {
         let stored = self.log.hard_state;
         let last_term = self.log.term(self.log.last()).unwrap_or(0);
-        let vote = Some(NodeId(stored.vote)).filter(|_| stored.vote != 0 && last_term <= stored.term);
+        let vote = (stored.vote != 0 && last_term <= stored.term).then_some(NodeId(stored.vote));
         HardState { term: Term(stored.term.max(last_term)), vote }
     }
 

@@ -271,7 +271,7 @@ impl Log {
             (is_torn, at) = (is_zero(at, next)?, next);
         }
         let hole = "there is data after a gap. If the machine has lost power, start etcd once, which repairs that";
-        Ok(if is_torn { Some(hole).filter(|_| is_zero(end, size) != Ok(true)) } else { problem })
+        Ok(if is_torn { (is_zero(end, size) != Ok(true)).then_some(hole) } else { problem })
     }
 
     /// Drops the entries that a snapshot from the leader has replaced.

@@ -286,7 +286,7 @@ impl Budget {
     /// Charges the fixed cost of a watcher or a watch stream, unless too little would remain for requests.
     pub(crate) fn try_charge_watch(self: &Arc<Budget>, bytes: usize) -> Option<WatchCharge> {
         let add = |before: usize| Some(before + bytes).filter(|after| *after <= self.watch_bytes_max);
-        let before = self.watch_bytes.fetch_update(Relaxed, Relaxed, add).inspect_err(|_| self.count_reached()).ok()?;
+        let before = self.watch_bytes.try_update(Relaxed, Relaxed, add).inspect_err(|_| self.count_reached()).ok()?;
         self.report_watch_bytes(before, before + bytes);
         Some(WatchCharge { budget: self.clone(), bytes })
     }

@@ -172,7 +172,7 @@ impl Directory {
                         report.lost_values += 1;
                         report
                             .lost_keys
-                            .extend(Some((row.key, row.main)).filter(|_| report.lost_values <= NAMED_MAX as u64));
+                            .extend((report.lost_values <= NAMED_MAX as u64).then_some((row.key, row.main)));
                     }
                 }
             }

@@ -135,7 +135,7 @@ impl MaintenanceService {
                 .result
                 .map_err(RequestError::from)?;
         }
-        Ok(Some(named).filter(|_| means_something && named.alarm != NO_ALARM).into_iter().collect())
+        Ok((means_something && named.alarm != NO_ALARM).then_some(named).into_iter().collect())
     }
 
     async fn answer_hash(&self) -> Result<pb::HashResponse, Status> {

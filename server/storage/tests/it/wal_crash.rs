@@ -113,7 +113,8 @@ impl Run {
         let mut term = self.model.hard_state.term.0.max(1);
         if chance.one_in(4) {
             term += chance.below(2);
-            let vote = Some(NodeId(1 + chance.below(3))).filter(|_| chance.one_in(2));
+            let candidate = NodeId(1 + chance.below(3));
+            let vote = chance.one_in(2).then_some(candidate);
             batch.hard_state = Some(HardState { term: Term(term), vote });
         }
         let low = self.start.index.0.max(self.model.base.0.0);

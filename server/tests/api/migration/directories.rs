@@ -34,7 +34,7 @@ async fn fill(node: &Node, round: i64) {
     let client = connect(node).await;
     client.lease_grant(600, Some(LeaseGrantOptions::new().with_id(round))).await.unwrap();
     for number in 0..40 {
-        let options = Some(PutOptions::new().with_lease(round)).filter(|_| number % 4 == 0);
+        let options = (number % 4 == 0).then(|| PutOptions::new().with_lease(round));
         client.put(format!("key-{}", number % 30), format!("{round}-{number}").repeat(200), options).await.unwrap();
     }
     let revision = client.delete("key-1", None).await.unwrap().header().unwrap().revision();

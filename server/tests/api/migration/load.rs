@@ -103,7 +103,7 @@ impl Load {
 }
 
 async fn put_and_get(client: Client, number: u32, seen: Arc<Mutex<Seen>>) {
-    for count in 0_u32.. {
+    for count in 0..=u32::MAX {
         let key = format!("app/{}", count / 2 % 3);
         let is_put = count % 2 == 0;
         let sent = Instant::now();

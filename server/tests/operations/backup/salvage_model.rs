@@ -173,7 +173,7 @@ impl History {
             }
             _ => {
                 self.append(Request { put: Some(put), ..Request::default() }).await;
-                written.plain_in = Some(self.wal.current_segment()).filter(|_| !has_lease);
+                written.plain_in = (!has_lease).then(|| self.wal.current_segment());
                 true
             }
         };

@@ -31,6 +31,6 @@ impl fmt::Display for Program {
 
 /// Whether this program is installed: it was not started by Cargo and is not in a Cargo target directory.
 pub fn is_installed() -> bool {
-    let is_where_built = || std::env::current_exe().is_ok_and(|path| path.with_file_name("deps").is_dir());
+    let is_where_built = || std::env::current_exe().is_ok_and(|path| path.with_file_name(".cargo-lock").exists());
     std::env::var_os("CARGO").is_none() && !is_where_built()
 }

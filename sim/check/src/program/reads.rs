@@ -110,7 +110,7 @@ fn mixed_pages(history: &History, page: &Read<'_>, later: &[Read<'_>]) -> Option
 }
 
 fn stale(history: &History, read: &Read<'_>, newest: &Newest) -> Option<Finding> {
-    let seen = Some(newest.before(read.call.sent)).filter(|_| read.range.serializable && read.range.revision.0 <= 0)?;
+    let seen = (read.range.serializable && read.range.revision.0 <= 0).then(|| newest.before(read.call.sent))?;
     let (revision, write) = history.store.changes(read.revision, seen).find(|(_, write)| read.shows(&write.key))?;
     let message = format!(
         "{} had seen revision {} when {} returned revision {}, which lacks {}. \

@@ -91,7 +91,8 @@ impl Finder<'_> {
         }
         // A constructor that returns the default value would usually call itself.
         let is_constructor = signature.ident == "new" || signature.ident == "default";
-        if !is_constructor && signature.unsafety.is_none() && !body.stmts.is_empty() {
+        let is_unsafe = matches!(signature.safety, syn::Safety::Unsafe(_));
+        if !is_constructor && !is_unsafe && !body.stmts.is_empty() {
             let start = body.brace_token.span.open().byte_range().end;
             let original = self.text[start..body.brace_token.span.close().byte_range().start].trim();
             let mut values = match &signature.output {
@@ -133,19 +134,20 @@ impl Visit<'_> for Finder<'_> {
     }
 
     fn visit_expr_match(&mut self, expr: &syn::ExprMatch) {
-        let is_wildcard = |arm: &syn::Arm| matches!(arm.pat, syn::Pat::Wild(_)) && arm.guard.is_none();
+        let is_wildcard = |arm: &syn::Arm| matches!(arm.pat, syn::Pat::Wild(_));
         for arm in &expr.arms {
-            match &arm.guard {
-                Some((keyword, guard)) if !binds(guard) => {
+            match &arm.pat {
+                syn::Pat::Guard(syn::PatGuard { guard, .. }) if binds(guard) => {}
+                syn::Pat::Guard(syn::PatGuard { if_token, guard, .. }) => {
                     self.add(
                         Kind::Guard,
-                        keyword.span,
+                        if_token.span,
                         guard.span().byte_range(),
                         &[guard],
                         strings(&["true", "false"]),
                     );
                 }
-                None if !is_wildcard(arm) && expr.arms.iter().any(is_wildcard) => {
+                _ if !is_wildcard(arm) && expr.arms.iter().any(is_wildcard) => {
                     let end = arm.pat.span().byte_range().end;
                     self.add(Kind::Arm, arm.pat.span(), end..end, &[], strings(&[""]));
                 }
@@ -159,6 +161,13 @@ impl Visit<'_> for Finder<'_> {
         select_handlers(call).iter().for_each(|handler| self.visit_expr(handler));
     }
 
+    // Only the guard of a pattern is evaluated at run time.
+    fn visit_pat(&mut self, pattern: &syn::Pat) {
+        if let syn::Pat::Guard(guarded) = pattern {
+            self.visit_expr(&guarded.guard);
+        }
+    }
+
     // The compiler evaluates an array's length, and everything in the nodes that follow.
     fn visit_expr_repeat(&mut self, array: &syn::ExprRepeat) {
         self.visit_expr(&array.expr);
@@ -167,7 +176,6 @@ impl Visit<'_> for Finder<'_> {
     fn visit_item_const(&mut self, _: &syn::ItemConst) {}
     fn visit_item_static(&mut self, _: &syn::ItemStatic) {}
     fn visit_generic_argument(&mut self, _: &GenericArgument) {}
-    fn visit_pat(&mut self, _: &syn::Pat) {}
     fn visit_type(&mut self, _: &Type) {}
 }
 

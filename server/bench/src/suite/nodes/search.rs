@@ -21,7 +21,7 @@ pub fn next_short(trials: &[(u64, bool)], most: u64) -> Option<u64> {
         (Some(failed), held) => {
             let held = held.unwrap_or(UNIT / 2) as f64;
             let middle = ((held * failed as f64).sqrt() / UNIT as f64).round() as u64 * UNIT;
-            Some(middle).filter(|_| held * PRECISION < failed as f64)
+            (held * PRECISION < failed as f64).then_some(middle)
         }
     };
     next.filter(|next| 0 < *next && trials.iter().all(|trial| trial.0 != *next))

@@ -93,7 +93,7 @@ mod tests {
 
     impl Poor {
         fn refuse<T: Send + 'static>(&self) -> Pending<T> {
-            let left = self.refusals.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1));
+            let left = self.refusals.try_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1));
             let lacking = |left| io::Error::from([Errno::MFILE, Errno::NFILE][left as usize % 2]);
             let error = left.map_or_else(|_| io::ErrorKind::NotFound.into(), lacking);
             Box::pin(async { Err(error) })

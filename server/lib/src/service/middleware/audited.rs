@@ -33,12 +33,12 @@ enum Detail {
 }
 
 /// The access, the key and the range's end. A usual put needs no allocation for them.
-type KeyAccess = (&'static str, SmallVec<[u8; 96]>, Box<[u8]>);
+type KeyAccess = (&'static str, SmallVec<u8, 96>, Box<[u8]>);
 
 /// What a call concerns. It is taken from the request, which no longer exists when the call ends.
 pub(super) struct Subject {
     kind: Kind,
-    keys: SmallVec<[KeyAccess; 1]>,
+    keys: SmallVec<KeyAccess, 1>,
     details: Vec<(&'static str, Detail)>,
 }
 

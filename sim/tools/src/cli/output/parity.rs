@@ -217,7 +217,7 @@ mod tests {
             passed,
             operations: Some(operations),
             failovers: Some(failovers),
-            failover_to_write_us: Some(1_234_567).filter(|_| 0 < failovers),
+            failover_to_write_us: (0 < failovers).then_some(1_234_567),
             handovers: None,
             handover_us: None,
             unwritten_us,
