@@ -53,6 +53,8 @@ causes! {
     OlderBuild = "older build",
     /// A disk is full, so its member may forward requests to the leader.
     FullDisk = "full disk",
+    /// The member has not caught up since its disk was full, so it still forwards requests to the leader.
+    Forwarding = "forwarding",
     /// The disk has returned an error to the member's current process.
     DiskError = "disk error",
     /// The member has corrupt data. It ends when the data is repaired or deleted.

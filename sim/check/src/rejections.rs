@@ -310,7 +310,7 @@ impl Rejections {
 
     /// Returns why the leader may have served a request that was sent to `member`.
     fn forwarding(&self, member: MemberId, sent: u64) -> Option<Cause> {
-        self.recent(&[Cause::FullDisk, Cause::Corruption], member.into(), sent)
+        self.recent(&[Cause::FullDisk, Cause::Forwarding, Cause::Corruption], member.into(), sent)
     }
 
     /// Returns the time since which a closed watch may still count on its member, which may not have heard of it.

@@ -107,6 +107,11 @@ impl Inspector {
         self.context.space.room() != crate::member::space::FreeSpace::Enough
     }
 
+    /// Whether the member has not yet confirmed that it has caught up since its disk was full.
+    pub fn is_behind(&self) -> bool {
+        self.context.space.is_behind()
+    }
+
     /// Whether the member may have lost entries that it has acknowledged, and therefore restricts its vote.
     pub fn misses_entries(&self) -> bool {
         0 < self.context.metrics.missing_entries.get()

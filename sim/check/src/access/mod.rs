@@ -40,7 +40,7 @@ pub use rights::{Change, Fact, PermissionType};
 /// The checker's name.
 pub const NAME: &str = "access";
 
-/// A member keeps forwarding requests for at most this long after its disk has space again, or its data is repaired.
+/// How long a member may still forward requests after its excuse for doing so has ended.
 const CATCH_UP_NANOS: u64 = 15 * NANOS_PER_SECOND;
 
 /// An `Authenticate` call, which also identifies the token that it returned.
@@ -185,7 +185,7 @@ impl Access {
 
     /// Returns why the leader may have served a call instead of its member.
     fn forwarding(&self, call: &Call) -> Option<excuses::Cause> {
-        let causes = [excuses::Cause::FullDisk, excuses::Cause::Corruption];
+        let causes = [excuses::Cause::FullDisk, excuses::Cause::Forwarding, excuses::Cause::Corruption];
         self.excuses.find(&causes, call.member.into(), call.sent.saturating_sub(CATCH_UP_NANOS))
     }
 

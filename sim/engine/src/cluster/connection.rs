@@ -302,7 +302,8 @@ impl Connection {
     /// Returns whether no member that may have served a request has had corrupt data.
     fn judges_data_loss(&self) -> bool {
         let Some((run_log, member)) = &self.run else { return true };
-        let may_forward = run_log.recent_excuse(Cause::FullDisk, Scope::Cluster, CALL_MAX).is_some();
+        let may_forward = run_log.recent_excuse(Cause::FullDisk, Scope::Cluster, CALL_MAX).is_some()
+            || run_log.recent_excuse(Cause::Forwarding, (*member).into(), CALL_MAX).is_some();
         let scope = if may_forward { Scope::Cluster } else { (*member).into() };
         run_log.judges("answers: data loss", run_log.recent_excuse(Cause::Corruption, scope, CALL_MAX))
     }

@@ -93,6 +93,9 @@ impl Nemesis {
             if is_active(Cause::Fault) && inspector(machine).is_some_and(|inspector| inspector.lacks_space()) {
                 self.run_log.excuse(Cause::FullDisk, scope, self.run_log.now());
             }
+            if inspector(machine).is_some_and(|inspector| inspector.is_behind()) {
+                self.run_log.excuse(Cause::Forwarding, scope, self.run_log.now());
+            }
             let is_intact = || {
                 let is_being_corrupted = machine.disk.flips_bits() || self.is_operated();
                 let has_diverged = self.run_log.divergence().is_unrepaired();
