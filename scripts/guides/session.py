@@ -35,23 +35,22 @@ class Session:
         assert self.shell.stdin and self.shell.stdout
         self.requests: IO[str] = self.shell.stdin
         self.replies: IO[str] = self.shell.stdout
-        # Background jobs keep the pipe open, so its end does not show that the shell has exited.
-        self.exit = os.pidfd_open(self.shell.pid)
         self.ask(f"set -eo pipefail; shopt -s inherit_errexit; cd {directory}; echo 0")
 
     def close(self) -> None:
         self.stop_server()
         kill_group(self.shell.pid)
         self.shell.wait()
-        os.close(self.exit)
 
     def ask(self, line: str) -> int:
         """Runs a line that prints a number. A failing command ends the shell, and so the session."""
         print(line, file=self.requests, flush=True)
-        ready = select.select([self.replies.fileno(), self.exit], [], [], self.timeout_s)[0]
-        if not ready:
-            raise Failure(f"it did not end within {self.timeout_s} s")
-        if self.exit not in ready and (reply := self.replies.readline()):
+        deadline = time.monotonic() + self.timeout_s
+        # Background jobs keep the pipe open, so its end does not show that the shell has exited.
+        while self.shell.poll() is None and not select.select([self.replies], [], [], POLL_INTERVAL_S)[0]:
+            if time.monotonic() > deadline:
+                raise Failure(f"it did not end within {self.timeout_s} s")
+        if self.shell.poll() is None and (reply := self.replies.readline()):
             return int(reply)
         raise Failure(f"it exited with code {self.shell.wait()}")
 

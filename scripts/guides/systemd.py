@@ -16,11 +16,13 @@ import signal
 import socket
 import subprocess
 import sys
+import time
 from pathlib import Path
 
 UNIT_DIRECTORIES = ("/etc/systemd/system", "/lib/systemd/system")
 STATE = Path("/run/services")
 PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
+POLL_INTERVAL_S = 0.05
 
 Unit = dict[str, list[str]]
 
@@ -76,12 +78,15 @@ def confinement(unit: Unit, user: pwd.struct_passwd) -> list[str]:
 
 
 def process_of(name: str) -> int | None:
-    """Returns a descriptor of the service's process if it is running. It becomes readable when the process ends."""
+    """Returns the ID of the service's process if it is running."""
     try:
-        process = os.pidfd_open(int((STATE / f"{name}.pid").read_text()))
-    except (FileNotFoundError, ProcessLookupError):
+        pid = int((STATE / f"{name}.pid").read_text())
+        fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
+    except FileNotFoundError, ProcessLookupError:
         return None
-    return None if select.select([process], [], [], 0)[0] else process
+    # The main thread is a zombie from its own exit on, while other threads may still hold the files and ports.
+    state, threads = fields[0], int(fields[17])
+    return None if state == "Z" and threads == 1 else pid
 
 
 def start(name: str, unit: Unit, is_blocking: bool = True) -> None:
@@ -112,22 +117,23 @@ def start(name: str, unit: Unit, is_blocking: bool = True) -> None:
         )
     (STATE / f"{name}.pid").write_text(str(service.pid))
     has_failed = kind == "oneshot" and is_blocking and service.wait() != 0
-    if has_failed or (awaits_notification and not becomes_ready(service.pid, notifications)):
+    if has_failed or (awaits_notification and not becomes_ready(service, notifications)):
         sys.exit(f"Job for {name} failed:\n{log_file.read_text()}")
 
 
-def becomes_ready(pid: int, notifications: socket.socket) -> bool:
-    process = os.pidfd_open(pid)
-    while process not in select.select([process, notifications.fileno()], [], [])[0]:
-        if b"READY=1" in notifications.recv(4096).split():
+def becomes_ready(service: subprocess.Popen[bytes], notifications: socket.socket) -> bool:
+    while service.poll() is None:
+        has_message = select.select([notifications], [], [], POLL_INTERVAL_S)[0]
+        if has_message and b"READY=1" in notifications.recv(4096).split():
             return True
     return False
 
 
 def stop(name: str) -> None:
-    if (process := process_of(name)) is not None:
-        signal.pidfd_send_signal(process, signal.SIGTERM)
-        select.select([process], [], [])
+    if (pid := process_of(name)) is not None:
+        os.kill(pid, signal.SIGTERM)
+        while process_of(name) is not None:
+            time.sleep(POLL_INTERVAL_S)
     else:
         load(name)
 
