@@ -291,7 +291,7 @@ impl Trial<'_> {
         let first_applied = |index| states.range((index, 0)..(index + 1, 0)).map(|(_, state)| state.1).min();
         let is_early = |segment: &Object| {
             let Some(applied) = first_applied(segment.end.index) else { return false };
-            true_time(segment.end.time) + self.age_error(segment, applied) < applied
+            true_time(segment.end.time) + self.segment_age_error(segment, applied) < applied
         };
         match timeline.all(Kind::Changes).filter(|it| self.committed_before < it.end.index).find(is_early) {
             Some(Object { end, .. }) => {
@@ -302,10 +302,17 @@ impl Trial<'_> {
     }
 
     /// By how much the fastest member's clock overstates the age of a change that is read for `segment`.
-    fn age_error(&self, segment: &Object, applied: Duration) -> Duration {
+    fn segment_age_error(&self, segment: &Object, applied: Duration) -> Duration {
         let fastest = self.nemesis.cluster.machines().iter().map(|machine| machine.drift).fold(0.0, f64::max);
         let read = self.env.uploads.lock().expect("one thread")[&segment.name()];
         read.saturating_sub(applied).mul_f64(fastest)
+    }
+
+    /// The largest such error of the segments that have the change at `index`.
+    fn age_error(&self, timeline: &Timeline, index: u64, applied: Duration) -> Duration {
+        let new_segments = timeline.all(Kind::Changes).filter(|it| self.committed_before < it.end.index);
+        let holders = new_segments.filter(|it| it.after < index && index <= it.end.index);
+        holders.map(|segment| self.segment_age_error(&segment, applied)).max().unwrap_or_default()
     }
 
     fn clock_drift(&self) -> Option<Cause> {
@@ -362,8 +369,9 @@ impl Trial<'_> {
                 let is_last = reader.timeline.ranges().iter().any(|range| range.1.index == point.index);
                 let is_exact = !reader.is_inexact && !is_last && !was_rolled_back && self.env.jumps.is_empty();
                 let is_timed = self.nemesis.run_log.judges("backup: restored time", self.clock_drift());
+                let is_later = |applied| true_time(time) + self.age_error(timeline, point.index, applied) < applied;
                 is_exact && all_at(point.index + 1, &|it| it.1 + LATENESS_MAX < true_time(time))
-                    || is_timed && !is_first && all_at(point.index, &|it| true_time(time) < it.1)
+                    || is_timed && !is_first && all_at(point.index, &|it| is_later(it.1))
             }
             _ => false,
         };
