@@ -49,6 +49,15 @@ async fn get(endpoint: &str, key: &str, serializable: bool) -> Result<i64, Statu
     KvClient::new(channel(endpoint)).range(request).await.map(|range| range.into_inner().count)
 }
 
+/// Whether a put that is sent to `endpoint` arrives as a client's call at one of `members`.
+async fn put_reaches(endpoint: &str, members: &[String]) -> bool {
+    let counts_puts = |line: &&str| line.starts_with("grpc_server_started_total{") && line.contains("\"Put\"");
+    let count = |member: &String| page(member, "/metrics").lines().find(counts_puts).map(str::to_owned);
+    let before = Vec::from_iter(members.iter().map(count));
+    put(endpoint, "probe", 1).await.expect("a put");
+    before != Vec::from_iter(members.iter().map(count))
+}
+
 #[derive(Default)]
 struct Load {
     stop: AtomicBool,
@@ -133,6 +142,8 @@ async fn leader_with_a_full_disk_hands_over_and_no_call_fails() {
         status(&endpoints[0]).await.raft_applied_index == status(&endpoints[1]).await.raft_applied_index
     })
     .await;
+    assert!(put_reaches(&endpoints[1], &endpoints[1..]).await, "the metric counts a put");
+    until("it no longer forwards", async || !put_reaches(&endpoints[0], &endpoints[1..]).await).await;
     assert!(page(&endpoints[0], "/health").contains("\"true\""));
     assert_eq!(cluster.nodes[0].pid(), pid);
     let slowest = *load.slowest.lock().unwrap();

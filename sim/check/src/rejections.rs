@@ -417,8 +417,9 @@ impl Rejections {
             ErrorKind::Stopped => (held(Condition::Down, MemberId::ANY), "no member was shutting down"),
             ErrorKind::Learner => (states().any(|state| state.is_learner != Some(false)), "the member is a voter"),
             ErrorKind::Corrupt => {
-                // The CORRUPT alarm rejects the writes of all members, but a member reads its own data unless its disk is full.
-                let is_local = matches!(request, Some(Request::Range(_))) && !was_full;
+                // The CORRUPT alarm rejects the writes of all members, but a member reads its own data unless it forwards the read.
+                let may_forward = was_full || self.recent(&[Cause::Forwarding], error.member.into(), sent).is_some();
+                let is_local = matches!(request, Some(Request::Range(_))) && !may_forward;
                 let reader = if is_local { error.member.into() } else { Scope::Cluster };
                 (self.recent(&[Cause::Corruption], reader, sent).is_some(), "the data that it needs was intact")
             }

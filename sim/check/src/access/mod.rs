@@ -185,8 +185,14 @@ impl Access {
 
     /// Returns why the leader may have served a call instead of its member.
     fn forwarding(&self, call: &Call) -> Option<excuses::Cause> {
-        let causes = [excuses::Cause::FullDisk, excuses::Cause::Forwarding, excuses::Cause::Corruption];
-        self.excuses.find(&causes, call.member.into(), call.sent.saturating_sub(CATCH_UP_NANOS))
+        let find = |causes| self.excuses.find(causes, call.member.into(), call.sent.saturating_sub(CATCH_UP_NANOS));
+        let is_forwardable = match &call.request {
+            Request::Range(range) => !range.serializable,
+            Request::LeaseLeases | Request::LeaseKeepAlive { .. } | Request::LeaseTimeToLive { .. } => false,
+            _ => true,
+        };
+        find(&[excuses::Cause::FullDisk, excuses::Cause::Corruption])
+            .or(find(&[excuses::Cause::Forwarding]).filter(|_| is_forwardable))
     }
 
     /// Records and checks an event.

@@ -93,3 +93,14 @@ fn an_excuse_is_ended_only_for_its_own_scope_and_a_second_end_does_not_extend_it
     assert_eq!(excuses.end_of(Cause::Fault, N2.into()), None);
     assert_eq!(excuses.end_of(Cause::Fault, Scope::Cluster), Some(5));
 }
+
+#[test]
+fn corruption_of_another_member_explains_a_failed_read_only_while_the_member_forwards() {
+    for (forwarder, is_excused) in [(N1, true), (N2, false)] {
+        let checkers = after_error("corrupt cluster", |checkers| {
+            checkers.excuse(Cause::Corruption, N2.into(), ONGOING);
+            checkers.excuse(Cause::Forwarding, forwarder.into(), ONGOING);
+        });
+        assert_eq!(checkers.violations().is_empty(), is_excused, "{forwarder}");
+    }
+}

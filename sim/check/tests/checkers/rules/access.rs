@@ -207,15 +207,18 @@ fn a_restart_invalidates_only_the_earlier_tokens_of_its_member() {
 
 #[test]
 fn a_restart_of_another_member_explains_a_rejected_token_only_while_the_member_forwards() {
-    for (forwarder, until, message) in
-        [(N1, 40, None), (N1, 20, Some(TOKEN_WAS_VALID)), (N2, 40, Some(TOKEN_WAS_VALID))]
-    {
+    for (forwarder, until, request, message) in [
+        (N1, 40, get("a"), None),
+        (N1, 40, serializable_get(), Some(TOKEN_WAS_VALID)),
+        (N1, 20, get("a"), Some(TOKEN_WAS_VALID)),
+        (N2, 40, get("a"), Some(TOKEN_WAS_VALID)),
+    ] {
         let mut story = Story::new(NAME);
         let login = begin(&mut story, &[Read]);
         story.see(Observation::Booted { member: N2, found: Default::default() });
         story.wait_until(40);
         story.checkers.excuse(Excuse::Forwarding, forwarder.into(), until * NANOS_PER_SECOND);
-        call_as(&mut story, login, N1, get("a"));
+        call_as(&mut story, login, N1, request);
         story.end(1, Outcome::DefinitelyNot(Rejection::NotLoggedIn));
         story.reports(message);
     }
