@@ -57,20 +57,22 @@ impl Text {
     }
 }
 
-/// Parses a file, which must contain at most one document.
+/// Parses a file, in which all documents after the first must be empty.
 pub(super) fn read(text: &str) -> Result<Node, String> {
     let mut reader = Reader { events: Parser::new_from_str(text), anchors: BTreeMap::new(), nodes: 0 };
     let mut root = None;
     while let Some((event, span)) = reader.next()? {
-        let starts = event.is_node();
-        if starts && root.is_some() {
+        if !event.is_node() {
+            continue;
+        }
+        let node = reader.node(event, span)?;
+        if root.is_none() {
+            root = Some(node);
+        } else if !matches!(node, Node::Text(text) if text.is_null()) {
             return Err(format!(
                 "a second document begins at line {}; only one is read: remove the others",
                 span.start.line()
             ));
-        }
-        if starts {
-            root = Some(reader.node(event, span)?);
         }
     }
     Ok(match root {
@@ -253,6 +255,13 @@ mod tests {
     }
 
     #[test]
+    fn empty_documents_may_follow() {
+        for end in ["---\n", "---\n# The end.\n", "...\n---\n---\n"] {
+            assert_eq!(read(&format!("a: 1\n{end}")), read("a: 1\n"), "{end}");
+        }
+    }
+
+    #[test]
     fn what_would_be_a_guess_is_refused_with_its_place() {
         let bomb = (1..9).fold("l0: &l0 [x,x,x,x,x,x,x,x,x,x]\n".to_owned(), |text, n| {
             let before = vec![format!("*l{}", n - 1); 10].join(",");
@@ -261,6 +270,7 @@ mod tests {
         for (text, why) in [
             ("a: 1\nb: 2\na: 3\n", "duplicate key a at line 3"),
             ("a: 1\n---\nb: 2\n", "a second document begins at line 3"),
+            ("a: 1\n---\n---\nb: 2\n", "a second document begins at line 4"),
             ("a:\n\tb: 1\n", "at line 2"),
             ("a: [", "at line 1"),
             ("[a]: b", "a key is not a string at line 1"),
