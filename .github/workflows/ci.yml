@@ -29,13 +29,15 @@ jobs:
         with:
           go-version: "1.27"
           cache: false
-      - uses: actions/setup-python@v7
-        with:
-          python-version-file: .python-version
       - uses: actions/setup-node@v7
         with:
           node-version: 26
       - uses: mamba-org/setup-micromamba@v2
+      # The builds of actions/setup-python need a newer C library than Debian 12 has.
+      - name: Install Python
+        run: |
+          micromamba create -q -y -p /opt/python -c conda-forge "python=$(cat .python-version)"
+          echo /opt/python/bin >>"$GITHUB_PATH"
       - name: Install the toolchain
         run: |
           git config --global --add safe.directory "$GITHUB_WORKSPACE"
