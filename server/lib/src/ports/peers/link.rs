@@ -5,7 +5,8 @@
 //! notifies the local member and reconnects: immediately the first time, and then with exponential backoff.
 //!
 //! If that first attempt is *refused*, nothing is listening at the address, so the peer's process has exited. The lane
-//! reports this as [`Inbound::Reset`]. An attempt that succeeds or times out allows no such conclusion.
+//! reports this as [`Inbound::Reset`]. An attempt that succeeds or times out allows no such conclusion. A dying process
+//! closes its sockets one by one, so its port may still accept the first attempt. If that fails quickly, the second one counts too.
 //!
 //! [`Exchange`] decides whether a connection works. Each connection also carries the peer's messages while the peer's own connection does not work, so one member of
 //! each pair needs to be able to connect. The lane subscribes to them with `Reverse.Receive`. The response to that call
@@ -44,6 +45,8 @@ pub(super) const PAUSE_MIN: Duration = Duration::from_millis(50);
 pub(super) const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// A refused attempt costs little, and a process that starts at the address must soon hear of this cluster.
 const REFUSED_PAUSE_MAX: Duration = Duration::from_millis(100);
+/// How long a dying process may keep its port open after it has closed a connection.
+pub(super) const DYING_MAX: Duration = Duration::from_secs(1);
 /// The maximum size of the response to a unary call.
 pub(super) const RESPONSE_BYTES_MAX: usize = 4 << 20;
 
@@ -165,13 +168,17 @@ impl Lane {
         let mut reported_reverse = false;
         // Whether the connection was up before this attempt.
         let mut was_up = false;
+        let mut is_first_retry = false;
         let mut heard = (None, Duration::ZERO);
         loop {
+            let began = self.own.clock.monotonic();
             let Broken { lived, refused, mistaken, drained, reason } = self.stream(url).await;
+            let may_be_dying = is_first_retry && !refused && self.own.clock.monotonic() < began + DYING_MAX;
             let peer = self.peer.id;
             // A connection that fails immediately does not count as established, because a starting process accepts
             // connections but ends their streams.
             let held = !mistaken && lived.is_some_and(|lived| PAUSE_MIN <= lived);
+            is_first_retry = held;
             if held {
                 pause = PAUSE_MIN;
                 (reported, reported_reverse) = ([false; 2], false);
@@ -197,7 +204,7 @@ impl Lane {
                 tracing::warn!(%peer, url, lane = self.name, %reason, "cannot connect to a peer; using its connection instead");
             }
             mutant!(self.own.mutants, LaneGivesUp, when has_exited => return);
-            was_up = lived.is_some();
+            was_up = lived.is_some() || may_be_dying;
             if !held {
                 let arrival = self.own.arrivals.notified();
                 self.own.clock.sleep(PAUSE_MIN).await;

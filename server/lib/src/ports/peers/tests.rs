@@ -8,10 +8,11 @@ use evenkeel_proto::peer::{Envelope, Frame, Subscription};
 use evenkeel_raft::NodeId;
 use prost::Message as _;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
+use tokio::net::{TcpListener, TcpStream};
 use tonic::Code;
 
 use super::RealNetwork;
+use super::link::DYING_MAX;
 use crate::config::Config;
 use crate::env::queue::{Limits, Receiver, queue};
 use crate::env::{Inbound, MessageKind, Network, Peer};
@@ -184,6 +185,44 @@ async fn a_member_that_stops_is_reported_down() {
     two.message().await;
     two.network.stop();
     assert_eq!(one.down().await, two.id);
+}
+
+/// Ends the connections to a peer, whose port accepts new ones for `lingering` and is then closed. Returns whether the
+/// peer's exit is reported within `patience`.
+async fn is_exit_reported(lingering: Duration, patience: Duration) -> bool {
+    let mut one = end(1, CLUSTER);
+    let two = end(2, CLUSTER);
+    let port = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    two.knows(&one);
+    one.network.set_peers(vec![Peer { id: two.id, urls: vec![format!("http://{}", port.local_addr().unwrap())] }]);
+    let mut lanes = tokio::task::JoinSet::new();
+    for _ in 0..2 {
+        let (mut near, _) = port.accept().await.unwrap();
+        let mut far = TcpStream::connect(two.url.trim_start_matches("http://")).await.unwrap();
+        lanes.spawn(async move { tokio::io::copy_bidirectional(&mut near, &mut far).await });
+    }
+    while !one.network.is_connected(two.id) {
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+    tokio::time::sleep(Duration::from_secs(1)).await;
+
+    lanes.shutdown().await;
+    let retries = [port.accept().await.unwrap(), port.accept().await.unwrap()];
+    tokio::time::sleep(lingering).await;
+    drop(port);
+    drop(retries);
+    let exit = async { while !matches!(one.next().await, Inbound::Reset { .. }) {} };
+    tokio::time::timeout(patience, exit).await.is_ok()
+}
+
+#[tokio::test]
+async fn an_exit_is_reported_although_the_dying_process_has_accepted_a_connection() {
+    assert!(is_exit_reported(Duration::ZERO, TIMEOUT / 2).await);
+}
+
+#[tokio::test]
+async fn a_refusal_long_after_the_last_response_is_not_reported_as_an_exit() {
+    assert!(!is_exit_reported(DYING_MAX + Duration::from_millis(100), Duration::from_millis(500)).await);
 }
 
 #[tokio::test]
