@@ -188,8 +188,8 @@ async fn a_member_that_stops_is_reported_down() {
 }
 
 /// Ends the connections to a peer, whose port accepts new ones for `lingering` and is then closed. Returns whether the
-/// peer's exit is reported within `patience`.
-async fn is_exit_reported(lingering: Duration, patience: Duration) -> bool {
+/// peer's exit is reported within `timeout`.
+async fn is_exit_reported(lingering: Duration, timeout: Duration) -> bool {
     let mut one = end(1, CLUSTER);
     let two = end(2, CLUSTER);
     let port = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -212,7 +212,7 @@ async fn is_exit_reported(lingering: Duration, patience: Duration) -> bool {
     drop(port);
     drop(retries);
     let exit = async { while !matches!(one.next().await, Inbound::Reset { .. }) {} };
-    tokio::time::timeout(patience, exit).await.is_ok()
+    tokio::time::timeout(timeout, exit).await.is_ok()
 }
 
 #[tokio::test]
