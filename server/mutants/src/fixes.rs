@@ -57,6 +57,8 @@ macro_rules! before_fixes { ($($first:tt)*) => { crate::known::after_known_bugs!
         "a leader stays although its entries are so late that writes time out, because it has taken over shortly before";
     FailedTransferIgnoresSlowVoter = 292, "failed-transfer-ignores-slow-voter", Own,
         "a leader whose entries reach no quorum repeats a futile transfer for ever, because one voter's report takes longer than an election timeout";
+    DyingProcessHidesExit = 293, "dying-process-hides-exit", Own,
+        "followers wait for the election timeout, because the leader's dying process has accepted one more connection";
     BenignSmallBatches = 54, "benign-small-batches", Benign,
         "a group commit omits the one pending write that is queued behind it";
     BenignExtraHeartbeat = 55, "benign-extra-heartbeat", Benign,

@@ -156,6 +156,9 @@ section! {
         /// firewall does. Messages can still be dropped, but not duplicated, reordered or delayed by their type.
         /// With `proxied`, a proxy accepts each connection, answers its pings, and drains it after a while.
         transport: Option<Transport> = unset(),
+        /// How long the peer port of a process that has ended still accepts connections, as it does on a busy machine, whose
+        /// kernel closes the sockets one by one. By default, the port closes at once. It needs a `transport` with connections.
+        port_linger: Option<Nanos> = unset(),
         /// Whether a slow leader transfers leadership to a much faster voter. The default is the value of `indirect_paths`, so
         /// that a scenario which keeps a bad link in use also keeps its leader.
         transfer_slow_leader: Option<bool> = unset(),

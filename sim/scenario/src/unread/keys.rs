@@ -47,6 +47,7 @@ const KEYS_OF_RANDOM_WORKLOAD: &[&str] = &[
 ];
 
 const WITHOUT_QUIESCE: &str = "without a `quiesce` step: add one, or remove the key";
+const WITHOUT_CONNECTIONS: &str = "without `transport = \"connections\"`: add that to `[cluster]`";
 
 pub(super) fn check(found: &mut Findings<'_>) {
     let scenario = found.scenario;
@@ -67,10 +68,13 @@ pub(super) fn check(found: &mut Findings<'_>) {
             .transport
             .is_some_and(|transport| can_be(&transport, &[Transport::Connections, Transport::Proxied]))
     });
+    if !has_connections {
+        ignored_setting(found, "port_linger", WITHOUT_CONNECTIONS);
+    }
     for (step, table) in scenario.steps.iter().zip(found.tables("step")) {
         check_step(found, &step.action, table);
         if matches!(step.action, ActionSpec::Cut(_)) && !has_connections {
-            found.ignored(table, "connections", "without `transport = \"connections\"`: add that to `[cluster]`");
+            found.ignored(table, "connections", WITHOUT_CONNECTIONS);
         }
         check_liveness(found, step, table);
         if matches!(step.action, ActionSpec::Restart(_)) && !has_step("roll") {

@@ -111,6 +111,8 @@ fn a_key_needs_what_it_modifies() {
     }
     let hangs = "cluster.transport = '@'\nstep = [{ at = '1s', do = 'cut', link = 'n1 -/- n2', connections = 0.5 }]";
     check(hangs, "messages", "connections", "`connections` has no effect");
+    let lingers = "cluster = { transport = '@', port_linger = '10ms' }";
+    check(lingers, "messages", "connections", "`port_linger` has no effect");
     let share = hangs.replace('@', "connections").replace("0.5", "@");
     check(&share, "0.0", "0.1", "needs a fraction above 0");
 }

@@ -40,6 +40,10 @@ const LIVENESS_FRACTION: f64 = 0.68;
 const RELEASES_FRACTION: f64 = 0.12;
 /// The fraction of the runs with the server's peer transport in which proxies are between the members.
 const PROXIED: f64 = 0.3;
+/// The fraction of those runs in which a peer port outlasts its process.
+const LINGERING_PORTS: f64 = 0.5;
+/// The longest time for which it does. It exceeds the time for which the server takes a process to be dying.
+const LINGER_MAX_MS: f64 = 2_000.0;
 /// The fraction of random runs that use the server's peer transport.
 const CONNECTIONS: f64 = 0.55;
 /// The maximum time that a joining member spends looking for its peers before it is restarted.
@@ -176,6 +180,9 @@ fn draw(profile: &Profile, seed: u64, mutants: &MutantList) -> Draft {
         if frame.uses_connections {
             let has_proxies = choices.chance("connections/proxied", PROXIED);
             draft.cluster.set("transport", if has_proxies { "proxied" } else { "connections" });
+            if choices.chance("connections/lingers", LINGERING_PORTS) {
+                draft.cluster.set("port_linger", ms(choices.log("connections/linger", 1.0, LINGER_MAX_MS)));
+            }
             draft.mention("connections");
         }
     }

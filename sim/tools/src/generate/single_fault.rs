@@ -283,6 +283,11 @@ impl Run {
 fn leader_is_killed(run: &mut Run, _: &mut Choices) {
     const EVERY: f64 = 4.0;
     run.period.1 = START + 3.0 * EVERY;
+    if run.variant(&[false, true]) {
+        // The port still accepts a follower's first new connection, which needs three messages.
+        run.draft.cluster.set("transport", "connections");
+        run.draft.cluster.set("port_linger", run.time(4.0 * LATENCY_MAX));
+    }
     let restart = run.step(START, Verb::Restart).with("node", Leader).with("kind", "kill");
     run.repeat(restart.with("down", run.range(1.0, 2.0)), EVERY, 3);
     let is_brief = [START, START + EVERY, START + 2.0 * EVERY]

@@ -6,7 +6,9 @@
 //!
 //! If that first attempt is *refused*, nothing is listening at the address, so the peer's process has exited. The lane
 //! reports this as [`Inbound::Reset`]. An attempt that succeeds or times out allows no such conclusion. A dying process
-//! closes its sockets one by one, so its port may still accept the first attempt. If that fails quickly, the second one counts too.
+//! closes its sockets one by one, so its port may still accept the first attempt. If that fails within [`DYING_MAX`], the lane
+//! tries the same URL once more before it moves to the next, and a refusal of this second attempt counts too. A proxy refuses
+//! nothing, so an exit behind one costs an election timeout.
 //!
 //! [`Exchange`] decides whether a connection works. Each connection also carries the peer's messages while the peer's own connection does not work, so one member of
 //! each pair needs to be able to connect. The lane subscribes to them with `Reverse.Receive`. The response to that call
@@ -157,6 +159,30 @@ struct Broken {
     reason: String,
 }
 
+/// What the last attempt has shown about the peer's process at the lane's current URL.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Process {
+    /// It has responded.
+    Running,
+    /// It responded to the attempt before, and the last one has failed quickly without being refused.
+    MaybeDying,
+    /// It has not responded recently, so a refusal does not show that it has just exited.
+    Unknown,
+}
+
+impl Process {
+    /// Returns the state after an attempt that has lasted for `duration`.
+    fn after(self, attempt: &Broken, duration: Duration) -> Process {
+        if attempt.lived.is_some() {
+            Process::Running
+        } else if self == Process::Running && !attempt.refused && duration < DYING_MAX {
+            Process::MaybeDying
+        } else {
+            Process::Unknown
+        }
+    }
+}
+
 impl Lane {
     async fn run(self) {
         let mut urls = self.peer.urls.iter().cycle();
@@ -166,25 +192,24 @@ impl Lane {
         // connection.
         let mut reported = [false; 2];
         let mut reported_reverse = false;
-        // Whether the connection was up before this attempt.
-        let mut was_up = false;
-        let mut is_first_retry = false;
+        let mut process = Process::Unknown;
         let mut heard = (None, Duration::ZERO);
         loop {
             let began = self.own.clock.monotonic();
-            let Broken { lived, refused, mistaken, drained, reason } = self.stream(url).await;
-            let may_be_dying = is_first_retry && !refused && self.own.clock.monotonic() < began + DYING_MAX;
+            let attempt = self.stream(url).await;
+            let has_exited = attempt.refused && process != Process::Unknown;
+            process = process.after(&attempt, self.own.clock.monotonic() - began);
+            mutant!(self.own.mutants, DyingProcessHidesExit, when process == Process::MaybeDying => process = Process::Unknown);
+            let Broken { lived, refused, mistaken, drained, reason } = attempt;
             let peer = self.peer.id;
             // A connection that fails immediately does not count as established, because a starting process accepts
             // connections but ends their streams.
             let held = !mistaken && lived.is_some_and(|lived| PAUSE_MIN <= lived);
-            is_first_retry = held;
             if held {
                 pause = PAUSE_MIN;
                 (reported, reported_reverse) = ([false; 2], false);
             }
             if held && drained {
-                was_up = true;
                 continue;
             }
             self.end_silent_reverse(&mut heard);
@@ -193,7 +218,6 @@ impl Lane {
             }
             self.activity.counters.failures.inc();
             let was_direct = self.queue.set_direct(false);
-            let has_exited = was_up && refused;
             if was_direct || has_exited || !self.queue.has_reverse() {
                 self.queue.clear();
                 let news = if has_exited { Inbound::Reset { peer } } else { Inbound::Down { peer } };
@@ -204,7 +228,6 @@ impl Lane {
                 tracing::warn!(%peer, url, lane = self.name, %reason, "cannot connect to a peer; using its connection instead");
             }
             mutant!(self.own.mutants, LaneGivesUp, when has_exited => return);
-            was_up = lived.is_some() || may_be_dying;
             if !held {
                 let arrival = self.own.arrivals.notified();
                 self.own.clock.sleep(PAUSE_MIN).await;
@@ -215,9 +238,10 @@ impl Lane {
                     () = self.own.clock.sleep(pause.min(limit) - PAUSE_MIN) => {}
                 }
                 pause = (pause * 2).min(PAUSE_MAX);
-                let next = urls.next().expect("the URL cycle is endless");
-                was_up &= next == url;
-                url = next;
+                if process != Process::MaybeDying && 1 < self.peer.urls.len() {
+                    url = urls.next().expect("the URL cycle is endless");
+                    process = Process::Unknown;
+                }
             }
         }
     }

@@ -187,14 +187,12 @@ async fn a_member_that_stops_is_reported_down() {
     assert_eq!(one.down().await, two.id);
 }
 
-/// Ends the connections to a peer, whose port accepts new ones for `lingering` and is then closed. Returns whether the
-/// peer's exit is reported within `timeout`.
-async fn is_exit_reported(lingering: Duration, timeout: Duration) -> bool {
-    let mut one = end(1, CLUSTER);
-    let two = end(2, CLUSTER);
+/// Connects `one` to `two` through a port that is its first peer URL, and then ends those connections. Returns that port.
+async fn lose_connections(one: &End, two: &End, other_urls: &[String]) -> TcpListener {
     let port = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    two.knows(&one);
-    one.network.set_peers(vec![Peer { id: two.id, urls: vec![format!("http://{}", port.local_addr().unwrap())] }]);
+    let urls = [&[format!("http://{}", port.local_addr().unwrap())], other_urls].concat();
+    two.knows(one);
+    one.network.set_peers(vec![Peer { id: two.id, urls }]);
     let mut lanes = tokio::task::JoinSet::new();
     for _ in 0..2 {
         let (mut near, _) = port.accept().await.unwrap();
@@ -205,11 +203,22 @@ async fn is_exit_reported(lingering: Duration, timeout: Duration) -> bool {
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
     tokio::time::sleep(Duration::from_secs(1)).await;
-
     lanes.shutdown().await;
+    port
+}
+
+/// Ends the connections to a peer with so many `ports`, which accept new ones for `lingering` and are then closed. Returns
+/// whether the peer's exit is reported within `timeout`.
+async fn is_exit_reported(ports: usize, lingering: Duration, timeout: Duration) -> bool {
+    let mut one = end(1, CLUSTER);
+    let two = end(2, CLUSTER);
+    let others = Vec::from_iter((1..ports).map(|_| std::net::TcpListener::bind("127.0.0.1:0").unwrap()));
+    let other_urls = Vec::from_iter(others.iter().map(|port| format!("http://{}", port.local_addr().unwrap())));
+    let port = lose_connections(&one, &two, &other_urls).await;
+
     let retries = [port.accept().await.unwrap(), port.accept().await.unwrap()];
     tokio::time::sleep(lingering).await;
-    drop(port);
+    drop((port, others));
     drop(retries);
     let exit = async { while !matches!(one.next().await, Inbound::Reset { .. }) {} };
     tokio::time::timeout(timeout, exit).await.is_ok()
@@ -217,12 +226,23 @@ async fn is_exit_reported(lingering: Duration, timeout: Duration) -> bool {
 
 #[tokio::test]
 async fn an_exit_is_reported_although_the_dying_process_has_accepted_a_connection() {
-    assert!(is_exit_reported(Duration::ZERO, TIMEOUT / 2).await);
+    for ports in [1, 2] {
+        assert!(is_exit_reported(ports, Duration::ZERO, TIMEOUT / 2).await, "{ports} ports");
+    }
 }
 
 #[tokio::test]
 async fn a_refusal_long_after_the_last_response_is_not_reported_as_an_exit() {
-    assert!(!is_exit_reported(DYING_MAX + Duration::from_millis(100), Duration::from_millis(500)).await);
+    assert!(!is_exit_reported(1, DYING_MAX + Duration::from_millis(100), Duration::from_millis(500)).await);
+}
+
+#[tokio::test]
+async fn a_lane_leaves_a_url_whose_connections_keep_failing() {
+    let one = end_with(1, CLUSTER, false);
+    let mut two = end_with(2, CLUSTER, false);
+    let port = lose_connections(&one, &two, std::slice::from_ref(&two.url)).await;
+    tokio::spawn(async move { while port.accept().await.is_ok() {} });
+    assert!(arrives(&one, &mut two, MessageKind::Heartbeat, 100).await);
 }
 
 #[tokio::test]

@@ -74,6 +74,8 @@ pub struct SimHost {
     node: NodeHandle,
     /// How its member exchanges messages.
     pub transport: Transport,
+    /// How long its peer port outlasts a process.
+    port_linger: Duration,
     /// Whether its links lose messages even without a fault.
     pub(super) has_lossy_links: bool,
     /// The part of the server's configuration that is the same for every start.
@@ -319,6 +321,9 @@ impl Cluster for SimCluster {
             secrets: Arc::new(SimSecrets(self.draws.clone())),
             observer: machine.observer.clone(),
         };
+        if uses_connections {
+            self.net.streams().linger(&machine.config.listen_peer_urls[0], machine.port_linger);
+        }
         let is_previous = match machine.build() {
             Build::Either => self.draws.chance(self.draws.label(&format!("node/n{number}/build")), 0.5),
             build => build == Build::Previous,
@@ -673,6 +678,7 @@ fn new_machine(number: u64, settings: &Settings, run_log: &RunLog, draws: &Draws
         disk_errors: settings.disk.error_rate.0,
         node,
         transport: settings.transport.unwrap_or(Transport::Messages),
+        port_linger: settings.port_linger.map_or(Duration::ZERO, |it| it.to_std()),
         has_lossy_links: 0.0 < settings.net.loss.0,
         config,
         incarnation: Mutex::default(),

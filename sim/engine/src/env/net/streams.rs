@@ -27,8 +27,17 @@ const BACKLOG: usize = 4096;
 /// The delay before retrying a connection attempt that got no response.
 const DIAL_AGAIN: Duration = Duration::from_millis(100);
 
-/// The machine that owns an address, and the backlog of its current listener, if any.
-type Port = (NodeId, Option<mpsc::Sender<Accepted>>);
+/// An address at which a process listens or has listened.
+#[derive(Clone)]
+struct Port {
+    machine: NodeId,
+    /// The backlog of the listener, until its process ends.
+    backlog: Option<mpsc::Sender<Accepted>>,
+    /// How long the port outlasts its process.
+    linger: Duration,
+    /// The port of a process that has ended accepts connections until this time, and then closes them.
+    lingers_until: Duration,
+}
 
 struct Shared {
     time: SimTime,
@@ -58,13 +67,23 @@ impl Streams {
 
     pub(super) fn listen(&self, machine: NodeId, url: &str) -> mpsc::Receiver<Accepted> {
         let (backlog, accepted) = mpsc::channel(BACKLOG);
-        self.ports().insert(url.to_owned(), (machine, Some(backlog)));
+        let port = Port { machine, backlog: Some(backlog), linger: Duration::ZERO, lingers_until: Duration::ZERO };
+        self.ports().insert(url.to_owned(), port);
         accepted
+    }
+
+    /// Keeps the port at `url` open for `linger` after the process that now listens there has ended.
+    pub fn linger(&self, url: &str, linger: Duration) {
+        self.ports().get_mut(url).expect("a process listens there").linger = linger;
     }
 
     pub(super) fn down(&self, machine: NodeId, end: End) {
         self.wires().down(machine, end);
-        self.ports().values_mut().filter(|(at, _)| *at == machine).for_each(|(_, backlog)| *backlog = None);
+        for port in self.ports().values_mut().filter(|port| port.machine == machine) {
+            if port.backlog.take().is_some() && end == End::Refused {
+                port.lingers_until = self.0.time.now() + port.linger;
+            }
+        }
     }
 
     /// Returns a connector that dials from the machine of member `from`, or from the clients' machine if that is
@@ -125,7 +144,7 @@ impl Dialler {
         let Dialler { streams, from, site, name } = self;
         let time = &streams.0.time;
         let refused = io::ErrorKind::ConnectionRefused;
-        let member = streams.ports().get(&url).ok_or(refused)?.0;
+        let member = streams.ports().get(&url).ok_or(refused)?.machine;
         let from = if site.contains(&member) { Origin::Beside(member) } else { from };
         loop {
             let answered = streams.wires().handshake(from, member);
@@ -134,10 +153,23 @@ impl Dialler {
                 break;
             }
         }
-        let backlog = streams.ports()[&url].1.clone().ok_or(refused)?;
+        let open = || {
+            let id = streams.wires().open(from, member);
+            Side::BOTH.map(|side| Box::new(Stream { streams: streams.clone(), id, side }))
+        };
+        let port = streams.ports()[&url].clone();
+        if time.now() < port.lingers_until {
+            let [client, member] = open();
+            let closed = time.alarm(port.lingers_until);
+            tokio::spawn(async move {
+                closed.await;
+                drop(member);
+            });
+            return Ok(client);
+        }
+        let backlog = port.backlog.ok_or(refused)?;
         let place = backlog.try_reserve().map_err(|_| refused)?;
-        let id = streams.wires().open(from, member);
-        let [client, member] = Side::BOTH.map(|side| Box::new(Stream { streams: streams.clone(), id, side }));
+        let [client, member] = open();
         place.send(Accepted { io: member, name });
         Ok(client)
     }

@@ -2,7 +2,7 @@
 //!
 //! | Event | What the other end sees |
 //! |---|---|
-//! | A process ends | The bytes already written, then end of stream. New connections are refused. |
+//! | A process ends | The bytes already written, then end of stream. New connections are refused, once the port has closed. |
 //! | A machine loses power | Silence, also for new connections. After the restart, a reset if it has sent anything. |
 //! | A process is paused | The kernel keeps accepting connections, and bytes until the buffers are full. |
 //! | A direction is cut | Silence. The bytes that were held back arrive when the cut is healed. |

@@ -254,6 +254,7 @@ impl Shrinker<'_> {
                 watch_batch = plain.watch_batch;
                 watch_log = plain.watch_log;
                 limits = plain.limits.clone();
+                port_linger = plain.port_linger;
                 transport = plain.transport;
                 transfer_slow_leader = plain.transfer_slow_leader;
                 direct_only = plain.direct_only;
