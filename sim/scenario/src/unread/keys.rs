@@ -9,7 +9,8 @@ use crate::field::{Field, Scalar, Setting, Share, Word};
 use crate::flags::Section;
 use crate::select::Selector;
 use crate::step::{StepSpec, TriggerSpec};
-use crate::tree::Node;
+use crate::time::Nanos;
+use crate::tree::{Entry, Node, Tree};
 use crate::verb::{ActionSpec, DiskError, DowngradeAction, Liveness, MemberChange, OperatorAction};
 
 /// The client keys that only some operations of the random workload read, each with those operations.
@@ -53,6 +54,10 @@ pub(super) fn check(found: &mut Findings<'_>) {
     let scenario = found.scenario;
     let has_step = |verb: &str| scenario.steps.iter().any(|step| step.action.verb() == verb);
     check_cluster(found);
+    let tables = ["cluster", "run"].map(|name| found.section(name)).into_iter().flatten().chain(found.tables("client"));
+    for entry in tables.flat_map(Node::entries) {
+        check_sign(found, entry, &entry.value);
+    }
     if let Some(run) = found.section("run").filter(|_| !has_step("quiesce")) {
         found.ignored(run, "settle", WITHOUT_QUIESCE);
     }
@@ -80,6 +85,21 @@ pub(super) fn check(found: &mut Findings<'_>) {
         if matches!(step.action, ActionSpec::Restart(_)) && !has_step("roll") {
             found.ignored(table, "boot", "without a `roll` step: add one, or remove the key");
         }
+    }
+}
+
+/// Reports the negative durations in `value`, which is a part of `entry`. Only a clock's offset can be negative.
+fn check_sign(found: &mut Findings<'_>, entry: &Entry, value: &Node) {
+    if entry.key == "offset" {
+        return;
+    }
+    match &value.tree {
+        Tree::Text(text) if text.split("..").flat_map(Nanos::parse).any(|time| time < Nanos::ZERO) => {
+            found.warn(entry, format!("`{}` has a negative duration: remove the minus sign", entry.key));
+        }
+        Tree::List(values) => values.iter().for_each(|value| check_sign(found, entry, value)),
+        Tree::Table(entries) => entries.iter().for_each(|inner| check_sign(found, inner, &inner.value)),
+        _ => {}
     }
 }
 

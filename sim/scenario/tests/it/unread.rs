@@ -39,6 +39,14 @@ fn a_matrix_parameter_must_change_the_runs() {
 }
 
 #[test]
+fn only_the_offset_of_a_clock_can_be_a_negative_duration() {
+    check("cluster.net.latency = '@1ms..2ms'", "-", "", "`latency` has a negative duration");
+    check("cluster.watch_progress = ['1s', '@2s']", "-", "", "`watch_progress` has a negative duration");
+    check("client = [{ id = 'w', mix.watch = 1, watch_pause = '@1s' }]", "-", "", "`watch_pause` has a negative");
+    check("cluster.@ = '-1s'", "corrupt_check", "clock.offset", "`corrupt_check` has a negative duration");
+}
+
+#[test]
 fn a_condition_must_be_able_to_become_true() {
     check("expect = [{ id = 'e', never = \"role(n1) == @\" }]", "leader", "'leader'", "write 'leader' in quotes");
     check("step = [{ when = \"@ != role(n1)\", do = 'quiesce' }]", "leader", "'leader'", "write 'leader' in quotes");
