@@ -59,6 +59,8 @@ macro_rules! before_fixes { ($($first:tt)*) => { crate::known::after_known_bugs!
         "a leader whose entries reach no quorum repeats a futile transfer for ever, because one voter's report takes longer than an election timeout";
     DyingProcessHidesExit = 293, "dying-process-hides-exit", Own,
         "followers wait for the election timeout, because the leader's dying process has accepted one more connection";
+    ProbesShareLimit = 294, "probes-share-limit", Own,
+        "a leader that serves no quorum stays, because the voters count the probes that exceed their own limit on peer RPCs as lost";
     BenignSmallBatches = 54, "benign-small-batches", Benign,
         "a group commit omits the one pending write that is queued behind it";
     BenignExtraHeartbeat = 55, "benign-extra-heartbeat", Benign,

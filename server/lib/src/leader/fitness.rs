@@ -63,7 +63,7 @@ fn is_unsteady(context: &Context, peer: u64) -> bool {
 
 async fn carries_large_requests(context: &Context, rpcs: &PeerRpcs, peer: u64) -> bool {
     let question = Question::Padding(vec![0; LARGE_BYTES].into());
-    let ask = |()| Box::pin(rpcs.ask_within(context, NodeId(peer), question.clone(), delay_max(context)));
+    let ask = |()| Box::pin(rpcs.probe(context, NodeId(peer), question.clone(), delay_max(context)));
     select_ok([(); SERIES].map(ask)).await.is_ok()
 }
 
@@ -72,7 +72,7 @@ async fn mean_round_trip(context: &Context, rpcs: &PeerRpcs, peer: u64) -> Optio
     let round_trip = async |timeout| {
         let sent = context.now();
         let question = Question::Versions(Default::default());
-        rpcs.ask_within(context, NodeId(peer), question, timeout).await.map(|_| context.since(sent))
+        rpcs.probe(context, NodeId(peer), question, timeout).await.map(|_| context.since(sent))
     };
     let (first, _) = select_ok([(); SERIES].map(|()| Box::pin(round_trip(delay_max(context))))).await.ok()?;
     let timeout = (LOST_FACTOR * first + context.config.heartbeat_interval).min(delay_max(context));

@@ -14,7 +14,7 @@ use evenkeel_proto::peer as pb;
 use evenkeel_proto::peer::answer::Answer as Said;
 use evenkeel_proto::peer::ask::Question;
 use evenkeel_proto::store::MembershipChange;
-use evenkeel_raft::{NodeId, Term};
+use evenkeel_raft::{NodeId, Term, mutant};
 use tokio::sync::oneshot;
 
 use super::{message, relay};
@@ -27,21 +27,28 @@ use crate::util::random::RandomPurpose;
 /// The error text with which a member responds if it is not the leader.
 const NOT_LEADER: &str = "not leader";
 
+/// The limit on outstanding [probes](PeerRpcs::probe). A leader's survey makes a voter send fewer than 300 to each peer at once.
+pub(crate) const OPEN_PROBES_MAX: usize = 16_384;
+
+/// The recipient and the caller of each outstanding RPC, by its ID.
+type Outstanding = Mutex<BTreeMap<u64, (NodeId, oneshot::Sender<pb::Answer>)>>;
+
 /// A member's outstanding peer RPCs.
 pub struct PeerRpcs {
     next: AtomicU64,
-    open: Mutex<BTreeMap<u64, (NodeId, oneshot::Sender<pb::Answer>)>>,
+    open: Outstanding,
+    probes: Outstanding,
 }
 
 /// Unregisters an outstanding RPC when its caller stops waiting.
 struct Open<'a> {
-    peer_rpcs: &'a PeerRpcs,
+    table: &'a Outstanding,
     id: u64,
 }
 
 impl Drop for Open<'_> {
     fn drop(&mut self) {
-        self.peer_rpcs.open.lock().expect("not poisoned").remove(&self.id);
+        self.table.lock().expect("not poisoned").remove(&self.id);
     }
 }
 
@@ -54,12 +61,18 @@ impl PeerRpcs {
     /// Derives the first RPC ID from `seed`, so that a late response to an earlier process incarnation matches no RPC
     /// of this one.
     pub fn seeded(seed: u64) -> PeerRpcs {
-        PeerRpcs { next: AtomicU64::new(RandomPurpose::Asks.number(seed)), open: Mutex::default() }
+        let next = AtomicU64::new(RandomPurpose::Asks.number(seed));
+        PeerRpcs { next, open: Mutex::default(), probes: Mutex::default() }
     }
 
-    /// The number of RPCs that have no response yet.
+    /// The number of RPCs other than probes that have no response yet.
     pub(crate) fn count(&self) -> usize {
         self.open.lock().expect("not poisoned").len()
+    }
+
+    /// The number of probes that have no response yet.
+    pub(crate) fn probe_count(&self) -> usize {
+        self.probes.lock().expect("not poisoned").len()
     }
 
     /// Sends a request and waits for the response. Fails with [`RequestError::LeaderChanged`] if none arrives.
@@ -75,16 +88,44 @@ impl PeerRpcs {
         question: Question,
         timeout: Duration,
     ) -> Result<Said, RequestError> {
+        self.call((&self.open, context.config.limits.open_asks), context, to, question, timeout).await
+    }
+
+    /// Works like [`PeerRpcs::ask_within`], for a caller that judges the peer or its link by the outcome.
+    ///
+    /// Probes have a limit of their own. Forwarded requests pile up when the leader serves badly, and a probe that they
+    /// crowded out would count as a fault of a healthy peer.
+    pub async fn probe(
+        &self,
+        context: &Context,
+        to: NodeId,
+        question: Question,
+        timeout: Duration,
+    ) -> Result<Said, RequestError> {
+        mutant!(context.config.mutants, ProbesShareLimit,
+            when context.config.limits.open_asks <= self.count() + self.probe_count() =>
+                return Err(RequestError::TooManyRequests));
+        self.call((&self.probes, OPEN_PROBES_MAX), context, to, question, timeout).await
+    }
+
+    async fn call(
+        &self,
+        (table, limit): (&Outstanding, usize),
+        context: &Context,
+        to: NodeId,
+        question: Question,
+        timeout: Duration,
+    ) -> Result<Said, RequestError> {
         let id = self.next.fetch_add(1, Ordering::Relaxed);
         let (reply, answer) = oneshot::channel();
         {
-            let mut open = self.open.lock().expect("not poisoned");
-            if open.len() >= context.config.limits.open_asks {
+            let mut open = table.lock().expect("not poisoned");
+            if open.len() >= limit {
                 return Err(RequestError::TooManyRequests);
             }
             open.insert(id, (to, reply));
         }
-        let _open = Open { peer_rpcs: self, id };
+        let _open = Open { table, id };
         let bytes = message::encode_ask(context.ids, to, pb::Ask { id, question: Some(question) });
         relay::send(context, to, MessageKind::Ask, bytes);
         let answer = tokio::select! {
@@ -174,16 +215,21 @@ impl PeerRpcs {
 
     /// Fails all outstanding RPCs to `peer`, whose process has exited.
     pub fn lost(&self, peer: NodeId) {
-        self.open.lock().expect("not poisoned").retain(|_, (asked, _)| *asked != peer);
+        for table in [&self.open, &self.probes] {
+            table.lock().expect("not poisoned").retain(|_, (asked, _)| *asked != peer);
+        }
     }
 
     /// Delivers a response. It is dropped if its caller is no longer waiting or if it comes from the wrong member.
     pub fn answered(&self, from: NodeId, answer: pb::Answer) {
-        let mut open = self.open.lock().expect("not poisoned");
-        if open.get(&answer.id).is_some_and(|(asked, _)| *asked == from)
-            && let Some((_, reply)) = open.remove(&answer.id)
-        {
-            let _ = reply.send(answer);
+        for table in [&self.open, &self.probes] {
+            let mut open = table.lock().expect("not poisoned");
+            if open.get(&answer.id).is_some_and(|(asked, _)| *asked == from)
+                && let Some((_, reply)) = open.remove(&answer.id)
+            {
+                let _ = reply.send(answer);
+                return;
+            }
         }
     }
 }

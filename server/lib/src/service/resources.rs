@@ -4,6 +4,7 @@ use super::Dependencies;
 use crate::config::REQUEST_OVERHEAD_BYTES;
 use crate::member::resources::Usage;
 use crate::metrics::limits::{WATCH_STREAM_BYTES, WATCHER_BYTES};
+use crate::peers::rpcs::OPEN_PROBES_MAX;
 use crate::state::shared::Shared;
 
 pub(super) fn track(parts: &Dependencies<'_>) {
@@ -18,7 +19,12 @@ pub(super) fn track(parts: &Dependencies<'_>) {
             Usage::of("input_bytes", consensus.inputs().held_bytes()).at_most(limits.input_bytes.max(entry_bytes)),
         ]
     });
-    resources.track(parts.peer_rpcs, move |rpcs| [Usage::of("open_asks", rpcs.count()).at_most(limits.open_asks)]);
+    resources.track(parts.peer_rpcs, move |rpcs| {
+        [
+            Usage::of("open_asks", rpcs.count()).at_most(limits.open_asks),
+            Usage::of("open_probes", rpcs.probe_count()).at_most(OPEN_PROBES_MAX),
+        ]
+    });
     resources.track(parts.leases, |leases| leases.deadlines().usage());
     resources.track(parts.shared, Shared::usage);
     resources.track(parts.hub, |hub| hub.usage());

@@ -25,7 +25,7 @@ use crate::error::RequestError;
 use crate::member::Context;
 use crate::member::space::FreeSpace;
 use crate::peers::contacts::Contacts;
-use crate::peers::rpcs::PeerRpcs;
+use crate::peers::rpcs::{self, PeerRpcs};
 use crate::peers::snapshot::send::Transfers;
 use crate::pipeline::Parts;
 
@@ -123,7 +123,8 @@ impl DiskFull {
             let context = self.context.clone();
             let peer_rpcs = self.peer_rpcs.clone();
             async move {
-                let answer = peer_rpcs.ask(&context, voter, Question::Versions(Default::default())).await;
+                let question = Question::Versions(Default::default());
+                let answer = peer_rpcs.probe(&context, voter, question, rpcs::usual_timeout(&context)).await;
                 matches!(answer, Ok(Answer::VersionsTold(told)) if !told.has_space)
             }
         };

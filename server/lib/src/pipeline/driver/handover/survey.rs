@@ -44,7 +44,7 @@ impl Survey {
         Survey(tokio::spawn(async move {
             let attempt = async |id, number| {
                 context.timer(context.config.election_timeout * number).await;
-                match peer_rpcs.ask_within(&context, id, question.clone(), timeout).await? {
+                match peer_rpcs.probe(&context, id, question.clone(), timeout).await? {
                     Answer::VersionsTold(told) => Ok((id, told)),
                     _ => Err(RequestError::Timeout),
                 }
