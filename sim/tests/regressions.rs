@@ -102,6 +102,8 @@ fn result_of(path: &Path) -> serde_json::Value {
     first.and_then(Result::ok).unwrap_or_else(|| panic!("no result in:\n{}", told(&output)))
 }
 
+const SMALL_SEGMENTS: &str = "rule recovery: deadlines excused by small segments";
+
 #[test]
 fn a_repro_file_of_an_excuse_still_needs_that_excuse() {
     for (name, counter) in [
@@ -109,10 +111,41 @@ fn a_repro_file_of_an_excuse_still_needs_that_excuse() {
         ("leader-with-a-slow-clock", "rule liveness: member excused by clock drift"),
         ("relaying-awaits-a-mute-member", "rule liveness: member excused by no relay"),
         ("lock-waits-for-a-lost-proposal", "rule locks: waiter's proposals excused by snapshot"),
+        ("missed-entries-need-many-segments", SMALL_SEGMENTS),
+        ("missed-snapshot-needs-many-segments", SMALL_SEGMENTS),
     ] {
         let result = result_of(&scenarios().join(format!("regressions/{name}.toml")));
         assert!(result["counters"][counter].as_u64() >= Some(1), "{name} has no `{counter}`; record another seed");
     }
+}
+
+#[test]
+fn small_segments_excuse_only_a_member_that_makes_progress() {
+    let result = |mutants: &str| {
+        let text = format!(
+            "scn = 2
+            name = 'slow-catch-up'
+            seeds = {{ count = 1 }}
+            run = {{ for = '90s', settle = '1s' }}
+            client = [{{ id = 'w', mix = {{ put = 1.0, get = 0.3 }}, value_size = 3000, rate = 4, count = 4 }}]
+            step = [{{ at = '1s', do = 'cut', link = 'follower -/- others' }}, {{ at = '40s', do = 'quiesce' }}]
+            [cluster]
+            election_ticks = 5
+            segment_bytes = 4096
+            snapshot_count = 10
+            snapshot_catchup = 0
+            limits = {{ wal_batch_bytes = 4096 }}
+            disk = {{ fsync = '30ms' }}
+            mutants = [{mutants}]"
+        );
+        let file = tempfile::NamedTempFile::with_suffix(".toml").expect("a temporary file");
+        std::fs::write(&file, text).expect("a file");
+        result_of(file.path())
+    };
+    let slow = result("");
+    assert_eq!((&slow["verdict"]["kind"], &slow["counters"][SMALL_SEGMENTS]), (&"pass".into(), &1.into()));
+    let stuck = result("'no-snapshots'")["verdict"].to_string();
+    assert!(stuck.contains("7500ms after quiesce"), "{stuck}");
 }
 
 #[test]

@@ -5,7 +5,7 @@
 //! - A leader is elected within ten election timeouts (checked only in white-box mode). A split vote is a matter of chance,
 //!   so each of the first [`SPLIT_VOTES_MAX`] adds one timeout.
 //! - After that time, *every* running voter completes a put and a linearizable read, provided that clients try each on
-//!   it [`TRIES`] times. It has two more seconds after the last attempt.
+//!   it [`TRIES`] times. It has two more seconds after the last attempt, and the time that [`crate::catch_up`] grants it.
 //! - Puts and linearizable reads continue to succeed for as long as clients send them.
 //!
 //! Serializable reads are ignored, because a member can serve them without a quorum. Nothing is required while a fault
@@ -63,9 +63,17 @@ struct MemberStatus {
     /// When the member's process started.
     since_nanos: u64,
     trials: [Trial; QuorumRequest::ALL.len()],
+    /// By how much its deadline has moved.
+    extension_nanos: u64,
 }
 
 impl MemberStatus {
+    /// The time from which attempts count. A member that has just started gets as much time to catch up as the cluster gets for
+    /// an election.
+    fn ready(&self, settled: u64, elections: u64) -> u64 {
+        settled.max(self.since_nanos + elections) + self.extension_nanos
+    }
+
     fn reset_trials(&mut self) {
         self.trials = Default::default();
     }
@@ -165,6 +173,18 @@ impl Availability {
         standing.reset_trials();
     }
 
+    /// Sets by how much the member's deadline moves, and discards the attempts that have thereby come too early.
+    pub(crate) fn extend(&mut self, member: MemberId, extension_nanos: u64) {
+        let Some(healed_at) = self.healed_at else { return };
+        let elections = self.elections();
+        let settled = self.short_handed.unwrap_or(healed_at).nanos + elections;
+        let Some(standing) = self.members.get_mut(&member) else { return };
+        if std::mem::replace(&mut standing.extension_nanos, extension_nanos) < extension_nanos {
+            let ready = standing.ready(settled, elections);
+            standing.trials.iter_mut().for_each(|trial| trial.tried.retain(|attempt| ready <= attempt.nanos));
+        }
+    }
+
     /// Records that a member is shutting down. If it is the leader, it remains so until another member can take over.
     pub fn stopping(&mut self, member: MemberId) {
         self.members.entry(member).or_default().up = false;
@@ -209,9 +229,10 @@ impl Availability {
         if !standing.up {
             return;
         }
+        let ready = standing.ready(settled, elections);
         let Trial { tried, attempted, .. } = &mut standing.trials[asked as usize];
         *attempted = true;
-        if settled.max(standing.since_nanos + elections) <= at.nanos && tried.len() < TRIES {
+        if ready <= at.nanos && tried.len() < TRIES {
             tried.push(at);
         }
         if settled.max(unserved.nanos + elections) <= at.nanos && outage.retried.len() < TRIES {
@@ -307,8 +328,7 @@ impl Availability {
             let trial = &standing.trials[asked as usize];
             let [first, .., last] = trial.tried[..] else { continue };
             let tried_enough = trial.tried.len() == TRIES;
-            // A member that has just started gets as much time to catch up as the cluster gets for an election.
-            let ready = settled.max(standing.since_nanos + self.elections());
+            let ready = standing.ready(settled, self.elections());
             let overdue = ready.max(last.nanos) + SERVE_GRACE_NANOS < at.nanos;
             if self.votes(*member) && standing.up && !trial.served && tried_enough && overdue {
                 let seconds = seconds_since(healed_at, at);

@@ -91,6 +91,8 @@ causes! {
     NoRelay = "no relay",
     /// No member can make a snapshot file, because of a limit or of corrupt values.
     NoBackup = "no backup",
+    /// A member catches up at the speed at which its disk creates WAL segments. See [`crate::catch_up`].
+    SmallSegments = "small segments",
 }
 
 /// What an excuse covers.

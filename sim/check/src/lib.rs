@@ -38,6 +38,7 @@ pub mod access;
 pub mod audit;
 pub mod availability;
 pub mod backup;
+pub mod catch_up;
 pub mod configurations;
 pub mod durability;
 pub mod excuses;

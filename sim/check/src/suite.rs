@@ -245,6 +245,11 @@ impl Checkers {
         self.locks.writes.announce(request);
     }
 
+    /// Sets by how much the member's deadline for its recovery moves. See [`crate::catch_up`].
+    pub fn extend_recovery(&mut self, member: MemberId, extension: std::time::Duration) {
+        self.availability.extend(member, extension.as_nanos() as u64);
+    }
+
     /// Announces that a member sends a message to a peer. A caller that announces one must announce all.
     pub fn note_message(&mut self, member: MemberId, now_nanos: u64) {
         self.read_quorum.sent(member, now_nanos);

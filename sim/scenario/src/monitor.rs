@@ -184,6 +184,13 @@ impl Monitor {
         matches!(&self.state, State::Within { seen, waiting, .. } if *seen == 0 || !waiting.is_empty())
     }
 
+    /// Gives a `within` expectation more time. Other expectations are unchanged.
+    pub fn extend_deadline(&mut self, more: Nanos) {
+        if let State::Within { within, .. } = &mut self.state {
+            *within = *within + more;
+        }
+    }
+
     /// Returns whether this is a `within` expectation.
     pub fn has_deadline(&self) -> bool {
         matches!(self.state, State::Within { .. })

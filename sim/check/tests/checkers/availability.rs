@@ -118,6 +118,23 @@ fn a_member_that_acknowledges_no_put_is_caught() {
 }
 
 #[test]
+fn an_extension_moves_only_the_deadline_of_its_member() {
+    for (extended, until, found) in [(3, 24, ""), (3, 27, "n3 has served no put"), (2, 24, "n3 has served no put")] {
+        let mut story = Story::new();
+        story.see(1.0, Observation::Calm);
+        story.elected(1.5);
+        for second in 2..until {
+            if second == 14 {
+                story.oracles.extend_recovery(MemberId(extended), std::time::Duration::from_secs(10));
+            }
+            story.put(second as f64, second as f64 + 0.1, 1, true);
+            story.put(second as f64 + 0.2, second as f64 + 0.3, 3, false);
+        }
+        story.says(found);
+    }
+}
+
+#[test]
 fn reads_that_a_stale_member_answers_alone_are_no_service() {
     // Who serves: everybody, only serializable reads, nobody at n3.
     for (linearizable, at_n3, found) in [

@@ -6,7 +6,7 @@ use std::future::Future;
 use std::io;
 use std::ops::Range;
 use std::pin::Pin;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
@@ -28,6 +28,7 @@ struct Shared {
     /// Wakes the writes and syncs that wait, so that they check their state again.
     unstuck: Notify,
     is_altered: AtomicBool,
+    segments: AtomicU32,
     on_removal: OnceLock<RemovalListener>,
 }
 
@@ -81,6 +82,7 @@ impl SimDisk {
             time: SimTime::current(),
             unstuck: Notify::new(),
             is_altered: false.into(),
+            segments: 0.into(),
             on_removal: Default::default(),
         }))
     }
@@ -88,6 +90,11 @@ impl SimDisk {
     /// Calls `listener` with the path of each file that a process removes or renames.
     pub fn on_removal(&self, listener: RemovalListener) {
         assert!(self.0.on_removal.set(listener).is_ok(), "a disk has one listener");
+    }
+
+    /// How many files have become WAL segments.
+    pub fn segments(&self) -> u32 {
+        self.0.segments.load(Relaxed)
     }
 
     /// Whether the contents have been changed other than by a process or a crash.
@@ -269,6 +276,7 @@ impl Disk for Mount {
 
     fn rename(&self, from: &str, to: &str) -> Pending {
         self.disk.on_removal.get().into_iter().for_each(|listener| listener(from));
+        self.disk.segments.fetch_add(to.ends_with(".seg").into(), Relaxed);
         self.named(|store| store.rename(self.epoch, from, to))
     }
 

@@ -8,9 +8,6 @@
 //! [`balanced`] requires the same of clients that leave the choice of a member to the library. [`handovers`] then requires that
 //! a slow leader is replaced, and that leadership does not flap.
 //!
-//! The deadlines for the recovery begin after this check. If the faulty members have missed so many WAL segments that their disks
-//! need seconds to create them, they get that time first.
-//!
 //! If a voter may not have finished its first start, the check falls back to `minority_loss`.
 
 mod balanced;
@@ -47,10 +44,6 @@ const RECOVERED_WITHIN: Duration = Duration::from_nanos(Liveness::PHASE_MAX.0 as
 const SERVED_WITHIN: Duration = RECOVERED_WITHIN;
 /// The first holder's lease must outlast so many calls, each as slow as the last write. [`handovers`] judges whether they are too slow.
 const CALLS_UNDER_LEASE: u32 = 4;
-/// The fsyncs of a group commit that begins a new WAL segment.
-const FSYNCS_PER_SEGMENT: u32 = 5;
-/// The deadlines for the recovery have room for this much disk time.
-const CATCH_UP_INCLUDED: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const NO_RESPONSE: &str = "no response";
 
@@ -108,14 +101,13 @@ impl Nemesis {
     /// Runs the check. The caller must end all faults afterwards.
     pub(super) async fn check_liveness(self: &Arc<Self>, check: Check, id: &str) {
         let Check { mut liveness, faulty, mut clients } = check;
-        let must_end = self.run_log.now() + RECOVERED_WITHIN + SERVED_WITHIN;
         self.freeze_faults();
         if liveness == Liveness::LastingFaults && !self.may_faults_last() {
             liveness = Liveness::MinorityLoss;
         }
         self.run_log.lock().liveness = Some(liveness);
         if liveness != Liveness::LastingFaults {
-            if !self.recover_fully(self.run_log.now() + RECOVERED_WITHIN).await {
+            if !self.recover_fully().await {
                 let message = format!(
                     "the cluster has not regained its fault tolerance {RECOVERED_WITHIN:?} after the last fault"
                 );
@@ -156,22 +148,7 @@ impl Nemesis {
             self.report_outage(format!("the quorum {names} has had no fault for {SERVED_WITHIN:?}, but {failure}"));
         } else if let Some(steady) = steady {
             self.check_handovers(steady, &quorum, &others).await;
-            let needed = self.catch_up_time(&quorum, &others);
-            if CATCH_UP_INCLUDED < needed {
-                self.recover_fully(must_end.min(self.run_log.now() + needed)).await;
-            }
         }
-    }
-
-    /// Returns how long the disk of one of the `others` may need to create the WAL segments by which the quorum is ahead.
-    fn catch_up_time(&self, quorum: &[u64], others: &[u64]) -> Duration {
-        let newest = |number: &u64| self.cluster.machine(*number).observer.newest_segment.load(Ordering::Relaxed);
-        let ahead = quorum.iter().map(newest).max().unwrap_or_default();
-        let times = others.iter().map(|number| {
-            let missed = ahead.saturating_sub(newest(number));
-            self.cluster.machine(*number).longest_fsync * FSYNCS_PER_SEGMENT * missed
-        });
-        times.max().unwrap_or_default()
     }
 
     /// Returns false if a voter may not have finished its first start. It needs more than a quorum to confirm that its ID is unused.
@@ -230,9 +207,10 @@ impl Nemesis {
         [from].into_iter().chain(relays.map(|id| names.number(id.0))).chain([to]).collect()
     }
 
-    /// Ends all faults, and returns whether the cluster has recovered before the time `give_up`.
-    async fn recover_fully(&self, give_up: Duration) -> bool {
+    /// Ends all faults, and returns whether the cluster has recovered in time.
+    async fn recover_fully(&self) -> bool {
         self.end_faults_except(&[]);
+        let give_up = self.run_log.now() + RECOVERED_WITHIN;
         while self.run_log.now() < give_up && !self.is_healed() {
             if !self.has_unfinished_steps()
                 && !self.anybody_leaves()

@@ -63,6 +63,8 @@ pub struct Status {
     pub appended: Timeline,
     /// Its fsyncs. They are sampled, so each counts at the time of the next sample.
     pub syncs: Timeline,
+    /// The number of WAL segments that it has begun, sampled with its fsyncs. Only simulated members report it.
+    pub segments: u32,
     /// The Raft snapshots that it sent successfully.
     pub snapshots_sent: Timeline,
     /// The largest number of entries that its Raft log has held in memory.

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use evenkeel_check::catch_up::CatchUp;
 use evenkeel_check::observation::Observation;
 use evenkeel_check::{Checkers, MemberId, Violation};
 use evenkeel_scenario::cluster::Release;
@@ -53,6 +54,7 @@ const OVERSTAYS: &str = "overstays";
 
 #[cfg(not(madsim))]
 pub mod control;
+mod deadlines;
 mod evidence;
 mod final_checks;
 mod program;
@@ -169,6 +171,8 @@ struct Run {
     monitors: Vec<Monitor>,
     /// When `quiesce` was first seen to have ended all faults.
     quiesced_since: Option<Duration>,
+    /// The members' progress since then.
+    catch_up: Option<CatchUp>,
     /// When the load ended.
     loaded: Option<Duration>,
     audit: resources::Audit,
@@ -258,7 +262,7 @@ impl Run {
         let nemesis = Arc::new(Nemesis::new(Arc::clone(&cluster), Arc::clone(&shared), view.clone(), power, drills));
         let monitors = resolved.default_expects().iter().chain(&resolved.expects).map(Monitor::new).collect();
         let load = Vec::new();
-        let (quiesced_since, loaded) = Default::default();
+        let (quiesced_since, catch_up, loaded) = Default::default();
         let audit = resources::Audit::new(&resolved, &nemesis, &cluster, &run_log);
         Run {
             audit,
@@ -273,6 +277,7 @@ impl Run {
             load,
             monitors,
             quiesced_since,
+            catch_up,
             loaded,
         }
     }
@@ -456,6 +461,7 @@ impl Run {
     fn poll(&mut self) -> Option<RunFailure> {
         self.cluster.sample_syncs();
         self.nemesis.update_excuses();
+        self.extend_deadlines();
         if let Some(broken) = self.judged() {
             return Some(broken);
         }
@@ -484,6 +490,7 @@ impl Run {
     fn end(mut self, mut broken: Option<RunFailure>, metrics: Vec<(String, Expr)>) -> Ended {
         // Stop the clients after a failure too. Once the sender is dropped, they would no longer pause between calls.
         self.stop.send_replace(true);
+        self.count_recovery();
         // A run that stopped at a failure says nothing about what would have happened later.
         let broke_off = broken.is_some() && self.loaded.is_none();
         let mut outcomes = Vec::new();

@@ -110,6 +110,17 @@ fn within_gives_every_event_its_time() {
 }
 
 #[test]
+fn an_extended_deadline_passes_that_much_later() {
+    let mut monitor = Monitor::new(&expectation("within = \"5s\"\nafter = \"elected\"\nthat = \"progress(w)\""));
+    monitor.extend_deadline(time("2s"));
+    for (now, is_overdue) in [("7500ms", false), ("8500ms", true)] {
+        let mut run = Run::at(now);
+        run.event("elected", "1s");
+        assert_eq!(monitor.observe(&run).unwrap().is_some(), is_overdue, "{now}");
+    }
+}
+
+#[test]
 fn progress_counts_from_the_event_and_up_to_its_deadline() {
     let keys = "within = \"5s\"\nafter = \"elected\"\nthat = \"progress(w)\"";
     check(

@@ -31,6 +31,7 @@
 //! A run from `single_fault` keeps its own cluster settings. Some further combinations are never drawn: see `Frame::draw`,
 //! `knobs::limits`, `operations` and `recovery`.
 
+use evenkeel_check::catch_up::FSYNCS_PER_SEGMENT;
 use evenkeel_scenario::Selector::{Any, Node, Several};
 
 use super::draft::{Draft, Table};
@@ -67,9 +68,9 @@ fn allow_library_watches(draft: &mut Draft) {
 }
 
 /// A member handles no message while its WAL queue is full, so a forwarded write can wait for eight group commits in a row.
-/// Each of them needs five fsyncs if it begins a new segment. The fixed timeouts, which are set in seconds, are not considered.
+/// Each of them may begin a new segment. The fixed timeouts, which are set in seconds, are not considered.
 fn keep_writes_within_timeouts(draft: &mut Draft) {
-    const FSYNCS_PER_WRITE: f64 = 8.0 * 5.0;
+    const FSYNCS_PER_WRITE: f64 = 8.0 * FSYNCS_PER_SEGMENT as f64;
     let Some(fsync_us) = longest_fsync_us(draft) else { return };
     let mut timeouts_ms = draft.clients.iter().filter_map(|group| group.millis("timeout"));
     if timeouts_ms.any(|timeout| timeout < FSYNCS_PER_WRITE * fsync_us / 1_000.0) {

@@ -42,7 +42,7 @@ const RELEASES_FRACTION: f64 = 0.12;
 const PROXIED: f64 = 0.3;
 /// The fraction of those runs in which a peer port outlasts its process.
 const LINGERING_PORTS: f64 = 0.5;
-/// The longest time for which it does. It exceeds the time for which the server takes a process to be dying.
+/// The longest `port_linger`. It is longer than the server's limit for a dying process, so that runs fall on both sides of that.
 const LINGER_MAX_MS: f64 = 2_000.0;
 /// The fraction of random runs that use the server's peer transport.
 const CONNECTIONS: f64 = 0.55;

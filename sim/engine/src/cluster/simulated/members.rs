@@ -71,8 +71,6 @@ pub struct SimHost {
     pub drift: f64,
     /// The baseline fraction of writes and syncs that fail. Steps can override it.
     disk_errors: f64,
-    /// The longest fsync of its disk without a fault.
-    pub longest_fsync: Duration,
     node: NodeHandle,
     /// How its member exchanges messages.
     pub transport: Transport,
@@ -678,7 +676,6 @@ fn new_machine(number: u64, settings: &Settings, run_log: &RunLog, draws: &Draws
         clock,
         drift,
         disk_errors: settings.disk.error_rate.0,
-        longest_fsync: settings.disk.fsync.high.to_std(),
         node,
         transport: settings.transport.unwrap_or(Transport::Messages),
         port_linger: settings.port_linger.map_or(Duration::ZERO, |it| it.to_std()),

@@ -49,8 +49,6 @@ pub struct MemberObserver {
     rewrites_entries: std::sync::atomic::AtomicBool,
     /// The highest commit index that any of the member's processes has reported.
     pub highest_commit: std::sync::atomic::AtomicU64,
-    /// The number of the WAL segment that has the member's last batch.
-    pub newest_segment: std::sync::atomic::AtomicU32,
     at_start: Mutex<AtStart>,
     /// Reads the resources of the running process.
     pub(super) resources: super::resources::Probe,
@@ -93,7 +91,6 @@ impl MemberObserver {
             backlog_max: config.limits.apply_backlog as u64,
             rewrites_entries: false.into(),
             highest_commit: 0.into(),
-            newest_segment: 0.into(),
             at_start: Mutex::default(),
             resources: Default::default(),
         })
@@ -115,6 +112,7 @@ impl MemberObserver {
         let now = self.run_log.now();
         let total = self.disk.counters().syncs;
         self.change(|seen| seen.syncs.add(now, total - seen.syncs.total()));
+        self.change(|seen| seen.segments = self.disk.segments());
     }
 
     /// Records that a process starts.
@@ -329,7 +327,6 @@ impl MemberObserver {
         entries: &[evenkeel_raft::Entry],
         snapshot: Option<(evenkeel_raft::Index, evenkeel_raft::Term)>,
     ) {
-        self.newest_segment.store(segment, std::sync::atomic::Ordering::Relaxed);
         self.run_log.aside("placed", || json!({"node": self.number.0, "path": segment_file(segment)}));
         let snapshot = snapshot.map(|(index, term)| Stored::Snapshot { index: Index(index.0), term: Term(term.0) });
         let hard_state = hard_state.map(|state| Stored::HardState {
