@@ -25,6 +25,7 @@ use tonic::Status;
 use crate::consensus::Consensus;
 use crate::disk::stored::Checkpoints;
 use crate::env::Event;
+use crate::error::RequestError;
 use crate::member::Context;
 use crate::peers::rpcs::PeerRpcs;
 use crate::release::{self, Version};
@@ -101,6 +102,9 @@ impl Versions {
             match self.peer_rpcs.versions(&self.context, NodeId(id), true).await {
                 Ok(told) => (told.data_format < to).then(|| format!("{id:x} ({name}) runs an older build: upgrade it")),
                 Err(_) if name.is_empty() || self.context.incarnation.is_recent(NodeId(id)) => None,
+                Err(RequestError::TooManyRequests) => {
+                    Some(format!("{id:x} ({name}) was not asked because of overload: retry"))
+                }
                 Err(_) => Some(format!("{id:x} ({name}) does not answer: start it, or remove it")),
             }
         });

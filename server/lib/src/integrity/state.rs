@@ -13,6 +13,7 @@ use super::verdict::Poll;
 use crate::consensus::input::Input;
 use crate::error::RequestError;
 use crate::member::space::FreeSpace;
+use crate::peers::rpcs::usual_timeout;
 
 /// The maximum number of snapshot repairs per process. Repeated corruption needs an operator's attention, and each
 /// repair puts load on the leader.
@@ -67,8 +68,8 @@ impl Integrity {
             }
             // Repeat the request. It does not affect a transfer in progress, and it restarts one that has failed.
             if damage.awaits_state() {
-                let said =
-                    self.peer_rpcs.ask(&self.context, leader, Question::StateWanted(peer::StateWanted { index })).await;
+                let question = Question::StateWanted(peer::StateWanted { index });
+                let said = self.peer_rpcs.probe(&self.context, leader, question, usual_timeout(&self.context)).await;
                 unanswered = if said.is_ok() { 0 } else { unanswered + 1 };
             }
             self.context.timer(config.election_timeout).await;

@@ -282,4 +282,14 @@ mod tests {
         peer_rpcs.answered(NodeId(2), said(id));
         assert_eq!(answer.try_recv().unwrap().id, id);
     }
+
+    #[test]
+    fn the_exit_of_a_peer_ends_its_requests_and_probes_but_no_others() {
+        let peer_rpcs = PeerRpcs::seeded(1);
+        for table in [&peer_rpcs.open, &peer_rpcs.probes] {
+            table.lock().unwrap().extend([2, 3].map(|peer| (peer, (NodeId(peer), oneshot::channel().0))));
+        }
+        peer_rpcs.lost(NodeId(2));
+        assert_eq!((peer_rpcs.count(), peer_rpcs.probe_count()), (1, 1));
+    }
 }
