@@ -126,7 +126,7 @@ fn small_segments_excuse_only_a_member_that_makes_progress() {
             "scn = 2
             name = 'slow-catch-up'
             seeds = {{ count = 1 }}
-            run = {{ for = '90s', settle = '1s' }}
+            run = {{ for = '50s', settle = '1s' }}
             client = [{{ id = 'w', mix = {{ put = 1.0, get = 0.3 }}, value_size = 3000, rate = 4, count = 4 }}]
             step = [{{ at = '1s', do = 'cut', link = 'follower -/- others' }}, {{ at = '40s', do = 'quiesce' }}]
             [cluster]

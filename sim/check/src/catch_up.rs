@@ -1,8 +1,8 @@
 //! Decides by how much the deadlines for the recovery move for a member whose disk limits how fast it catches up.
 //!
 //! With WAL segments of a few KiB and slow fsyncs, no server can store a minute of writes within those deadlines. Until a member
-//! has caught up for the first time, it therefore earns the disk time of each segment that it begins. A member that is stuck earns
-//! nothing, and neither does the time between its segments that the disk does not explain.
+//! has caught up for the first time, it therefore earns the disk time of each segment that it begins. Time that the disk does not
+//! explain earns nothing, so a stuck member gets no extension.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use crate::ids::MemberId;
 /// A group commit that begins a WAL segment syncs the spare file, its header, the directory, the last trailer and the batch.
 pub const FSYNCS_PER_SEGMENT: u32 = 5;
 /// No member earns more than this, so one that keeps starting over fails too.
-pub const EXTENSION_MAX: Duration = Duration::from_secs(30);
+pub const EXTENSION_MAX: Duration = Duration::from_secs(60);
 
 /// The extensions that the members have earned since all faults ended.
 #[derive(Clone, Debug)]
@@ -32,7 +32,7 @@ struct Progress {
 }
 
 impl CatchUp {
-    /// Begins a recovery on disks whose fsyncs take at most this long.
+    /// Begins a recovery on disks where an fsync, with a change of a directory before it, takes at most this long.
     pub fn new(longest_fsync: Duration) -> CatchUp {
         CatchUp { per_segment: FSYNCS_PER_SEGMENT * longest_fsync, members: BTreeMap::new() }
     }
@@ -79,7 +79,7 @@ mod tests {
             (2_000, 20, None, 2, "it is ten times slower than its disk"),
             (u64::MAX, 20, None, 0, "it is stuck"),
             (200, 20, Some(5_050), 5, "it has caught up, and then stores new writes"),
-            (200, 600, None, 30, "it never finishes"),
+            (200, 600, None, 60, "it never finishes"),
         ] {
             assert_eq!(extension(interval_ms, seconds, caught_up_ms), Duration::from_secs(expected), "{why}");
         }

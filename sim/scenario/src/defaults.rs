@@ -90,7 +90,13 @@ pub const DEFAULTS: &[DefaultExpect] = &[
     inside("hash_agree", "always", "hash_agree", "Members have the same state at the same applied index."),
     inside("ledger", "always", "ledger", "Nothing is acknowledged before it is durable."),
     default("no_panic", "never", "panic", "No member panics."),
-    inside("converged", "within", "converged", "After `quiesce`, all members converge to the same state."),
+    inside(
+        "converged",
+        "within",
+        "converged",
+        "After `quiesce`, all members converge to the same state. This deadline and that of `heals` move by the disk time of the WAL \
+         segments that a member begins while it catches up.",
+    ),
     default(
         "heals",
         "within",

@@ -343,7 +343,7 @@ impl Run {
             if script.is_empty() {
                 script_done_at.get_or_insert(now);
             }
-            let over = self.is_over(now, script_done_at);
+            let over = self.is_over(now - self.overtime(), script_done_at);
             if over && !ActiveCluster::IS_REAL {
                 return self.never_quiesced(now);
             }

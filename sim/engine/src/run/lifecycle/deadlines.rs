@@ -1,9 +1,11 @@
 //! Moves the deadlines for the recovery by the time that [`evenkeel_check::catch_up`] grants.
 
+use std::time::Duration;
+
 use evenkeel_check::MemberId;
 use evenkeel_check::catch_up::CatchUp;
 use evenkeel_check::excuses::Cause;
-use evenkeel_scenario::Nanos;
+use evenkeel_scenario::{Monitor, Nanos};
 
 use super::Run;
 use crate::cluster::Cluster;
@@ -17,7 +19,8 @@ impl Run {
         if !self.nemesis.is_healed() {
             return;
         }
-        let longest_fsync = self.resolved.cluster.disk.fsync.high.to_std();
+        let disk = &self.resolved.cluster.disk;
+        let longest_fsync = (disk.fsync.high + disk.names.high).to_std();
         let catch_up = self.catch_up.get_or_insert_with(|| CatchUp::new(longest_fsync));
         let committed = self.cluster.members().map(|machine| machine.observer.with(|seen| seen.committed));
         let committed = committed.max().unwrap_or_default();
@@ -32,6 +35,13 @@ impl Run {
         let more = Nanos::from_millis((catch_up.longest().as_millis() - before.as_millis()) as i64);
         let awaiting = self.monitors.iter_mut().filter(|monitor| AWAIT_ALL_MEMBERS.contains(&monitor.id()));
         awaiting.for_each(|monitor| monitor.extend_deadline(more));
+    }
+
+    /// How much longer the run lasts, so that a deadline that has moved can still be decided.
+    pub(super) fn overtime(&self) -> Duration {
+        let is_pending = |monitor: &Monitor| AWAIT_ALL_MEMBERS.contains(&monitor.id()) && monitor.waits();
+        let catch_up = self.catch_up.as_ref().filter(|_| self.monitors.iter().any(is_pending));
+        catch_up.map_or(Duration::ZERO, CatchUp::longest)
     }
 
     /// Counts this run's recovery as excused if its deadlines have moved.
