@@ -120,8 +120,9 @@ struct ActiveStep {
     places: Vec<usize>,
     /// Whether `quiesce` ends it early.
     is_fault: bool,
+    /// Whether a liveness check waits for its end. The end of the faults starts a restarted member, whatever its downtime.
     #[cfg_attr(not(madsim), expect(dead_code, reason = "real runs have no liveness check"))]
-    is_mark: bool,
+    is_awaited: bool,
 }
 
 /// The active faults.
@@ -270,7 +271,7 @@ impl Nemesis {
     /// Returns whether a step is running that `quiesce` does not end.
     #[cfg(madsim)]
     pub(super) fn has_unfinished_steps(&self) -> bool {
-        self.acting.lock().expect("one thread").values().any(|step| !step.is_fault && !step.is_mark)
+        self.acting.lock().expect("one thread").values().any(|step| step.is_awaited)
     }
 
     /// Ends the faults that do not affect the members `spared`.
@@ -624,10 +625,11 @@ impl Nemesis {
             }
             let is_mark = matches!(step.action, Action::Mark(_));
             let is_fault = step.action.hold().is_some() && !is_mark;
+            let is_awaited = !is_fault && !is_mark && !matches!(step.action, Action::Restart(_));
             self.acting
                 .lock()
                 .expect("one thread")
-                .insert(step.id.clone(), ActiveStep { places: places().collect(), is_fault, is_mark });
+                .insert(step.id.clone(), ActiveStep { places: places().collect(), is_fault, is_awaited });
             self.act(&step.action, &step.id).await;
             self.acting.lock().expect("one thread").remove(&step.id);
             self.run_log.coverage().ends(verb);
