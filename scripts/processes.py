@@ -22,7 +22,8 @@ ROOT = Path(__file__).resolve().parents[1]
 WAIT_TIMEOUT_S = 180
 CALL_TIMEOUT_S = 30
 # These are below the ephemeral ports, so that no outgoing connection takes the port of a process that is starting.
-PORTS = range(12000, 20000)
+# They are also below the gRPC ports of SeaweedFS, which begin at 18080.
+PORTS = range(12000, 18000)
 
 
 class Failure(Exception):
