@@ -99,14 +99,10 @@ impl Versions {
         assert!(to <= format::IMPORTED, "release 0.4.0 lacks format {to}, so every member must respond");
         let others = self.shared.members().into_iter().filter(|member| member.id != self.context.ids.member);
         let objections = others.map(async |pb::Member { id, name, .. }| {
-            match self.peer_rpcs.versions(&self.context, NodeId(id), true).await {
-                Ok(told) => (told.data_format < to).then(|| format!("{id:x} ({name}) runs an older build: upgrade it")),
-                Err(_) if name.is_empty() || self.context.incarnation.is_recent(NodeId(id)) => None,
-                Err(RequestError::TooManyRequests) => {
-                    Some(format!("{id:x} ({name}) was not asked because of overload: retry"))
-                }
-                Err(_) => Some(format!("{id:x} ({name}) does not answer: start it, or remove it")),
-            }
+            let told = self.peer_rpcs.versions(&self.context, NodeId(id), true).await;
+            let may_be_silent = name.is_empty() || self.context.incarnation.is_recent(NodeId(id));
+            let why = objection(to, told.map(|told| told.data_format), may_be_silent)?;
+            Some(format!("{id:x} ({name}) {why}"))
         });
         if let Some(why) = join_all(objections).await.into_iter().flatten().next() {
             let needed = format!("evenkeel: this needs data format {to}, to which every member must agree once");
@@ -115,6 +111,16 @@ impl Versions {
         self.shared.published().expect_users();
         self.consensus.propose(format::entry(to)).await?;
         Ok(())
+    }
+}
+
+/// Why a member prevents the data format `to`, given the newest one that it has reported.
+fn objection(to: u32, supported: Result<u32, RequestError>, may_be_silent: bool) -> Option<&'static str> {
+    match supported {
+        Ok(supported) => (supported < to).then_some("runs an older build: upgrade it"),
+        Err(_) if may_be_silent => None,
+        Err(RequestError::TooManyRequests) => Some("was not asked because of overload: retry"),
+        Err(_) => Some("does not answer: start it, or remove it"),
     }
 }
 
@@ -166,5 +172,18 @@ mod tests {
         assert!(may_be_forwarded(format::entry(format::NEWEST).encode_to_vec()));
         assert!(!may_be_forwarded(format::entry(format::NEWEST + 1).encode_to_vec()));
         assert!(!may_be_forwarded(vec![0xff; 4]));
+    }
+
+    #[test]
+    fn only_a_member_that_was_asked_in_vain_is_advised_to_be_removed() {
+        for (supported, may_be_silent, expected) in [
+            (Ok(3), false, None),
+            (Ok(2), true, Some("runs an older build: upgrade it")),
+            (Err(RequestError::LeaderChanged), true, None),
+            (Err(RequestError::LeaderChanged), false, Some("does not answer: start it, or remove it")),
+            (Err(RequestError::TooManyRequests), false, Some("was not asked because of overload: retry")),
+        ] {
+            assert_eq!(objection(3, supported, may_be_silent), expected);
+        }
     }
 }
