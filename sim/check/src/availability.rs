@@ -177,7 +177,7 @@ impl Availability {
     pub(crate) fn extend(&mut self, member: MemberId, extension_nanos: u64) {
         let Some(healed_at) = self.healed_at else { return };
         let elections = self.elections();
-        let settled = self.short_handed.unwrap_or(healed_at).nanos + elections;
+        let settled = self.settled(healed_at);
         let Some(standing) = self.members.get_mut(&member) else { return };
         if std::mem::replace(&mut standing.extension_nanos, extension_nanos) < extension_nanos {
             let ready = standing.ready(settled, elections);
@@ -221,10 +221,9 @@ impl Availability {
     pub fn call(&mut self, at: Moment, member: MemberId, asked: Option<QuorumRequest>) {
         let (Some(healed_at), Some(asked)) = (self.healed_at, asked) else { return };
         let elections = self.elections();
+        let settled = self.settled(healed_at);
         let outage = &mut self.outages[asked as usize];
         let unserved = *outage.unserved.get_or_insert(at);
-        // A request that fails before the cluster had time to elect a leader does not count.
-        let settled = self.short_handed.unwrap_or(healed_at).nanos + elections;
         let standing = self.members.entry(member).or_default();
         if !standing.up {
             return;
@@ -299,6 +298,11 @@ impl Availability {
         (ELECTIONS_MAX + self.split_votes.len() as u64) * self.config.election_timeout_nanos
     }
 
+    /// When a quorum has had time to elect a leader. A request that is sent earlier does not count if it fails.
+    fn settled(&self, healed_at: Moment) -> u64 {
+        self.short_handed.unwrap_or(healed_at).nanos + self.elections()
+    }
+
     /// Checks the deadlines at time `at`. This is cheap unless a deadline may have passed.
     pub fn advance(&mut self, at: Moment) -> Verdict {
         if at.nanos < self.next_check_nanos {
@@ -308,8 +312,7 @@ impl Availability {
         if !self.enough_run() {
             self.lacks_voters(at);
         }
-        let complete = self.short_handed.unwrap_or(healed_at);
-        let settled = complete.nanos + self.elections();
+        let settled = self.settled(healed_at);
         self.next_check_nanos = at.nanos + SERVE_GRACE_NANOS / 8;
         if self.config.white_box && !self.led && settled <= at.nanos {
             let seconds = seconds_since(healed_at, at);

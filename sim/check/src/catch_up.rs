@@ -2,7 +2,7 @@
 //!
 //! With WAL segments of a few KiB and slow fsyncs, no server can store a minute of writes within those deadlines. Until a member
 //! has caught up for the first time, it therefore earns the disk time of each segment that it begins. Time that the disk does not
-//! explain earns nothing, so a stuck member gets no extension.
+//! explain earns nothing, so a stuck member gets no extension. Neither does a short catch-up, for which the usual deadlines suffice.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,7 +11,9 @@ use crate::ids::MemberId;
 
 /// A group commit that begins a WAL segment syncs the spare file, its header, the directory, the last trailer and the batch.
 pub const FSYNCS_PER_SEGMENT: u32 = 5;
-/// No member earns more than this, so one that keeps starting over fails too.
+/// The usual deadlines leave so much disk time, so only the rest extends them.
+const USUAL_DISK_TIME: Duration = Duration::from_secs(1);
+/// No extension is longer than this, so a member that keeps starting over fails too.
 pub const EXTENSION_MAX: Duration = Duration::from_secs(60);
 
 /// The extensions that the members have earned since all faults ended.
@@ -27,14 +29,20 @@ struct Progress {
     segments: u32,
     /// When the member was first seen with so many segments.
     since: Duration,
-    extension: Duration,
+    disk_time: Duration,
     has_caught_up: bool,
+}
+
+impl Progress {
+    fn extension(&self) -> Duration {
+        self.disk_time.saturating_sub(USUAL_DISK_TIME).min(EXTENSION_MAX)
+    }
 }
 
 impl CatchUp {
     /// Begins a recovery on disks where an fsync, with a change of a directory before it, takes at most this long.
-    pub fn new(longest_fsync: Duration) -> CatchUp {
-        CatchUp { per_segment: FSYNCS_PER_SEGMENT * longest_fsync, members: BTreeMap::new() }
+    pub fn new(longest_operation: Duration) -> CatchUp {
+        CatchUp { per_segment: FSYNCS_PER_SEGMENT * longest_operation, members: BTreeMap::new() }
     }
 
     /// Records whether the member lacks committed entries, and how many segments it has ever begun. Returns its extension.
@@ -43,17 +51,21 @@ impl CatchUp {
         progress.has_caught_up |= !is_behind;
         if progress.segments < segments && !progress.has_caught_up {
             let begun = segments - progress.segments;
-            let earned = (begun * self.per_segment).min(now - progress.since);
-            progress.extension = (progress.extension + earned).min(EXTENSION_MAX);
+            progress.disk_time += (begun * self.per_segment).min(now - progress.since);
             progress.segments = segments;
             progress.since = now;
         }
-        progress.extension
+        progress.extension()
+    }
+
+    /// Whether the member's extension is final.
+    pub fn has_caught_up(&self, member: MemberId) -> bool {
+        self.members.get(&member).is_some_and(|progress| progress.has_caught_up)
     }
 
     /// The longest extension of any member, by which a deadline for the whole cluster moves.
     pub fn longest(&self) -> Duration {
-        self.members.values().map(|progress| progress.extension).max().unwrap_or_default()
+        self.members.values().map(Progress::extension).max().unwrap_or_default()
     }
 }
 
@@ -74,11 +86,12 @@ mod tests {
     #[test]
     fn only_the_disk_time_of_a_member_that_catches_up_extends_the_deadlines() {
         for (interval_ms, seconds, caught_up_ms, expected, why) in [
-            (200, 20, None, 20, "its disk is the limit"),
-            (10, 20, None, 20, "a fast disk earns no more than the time that has passed"),
-            (2_000, 20, None, 2, "it is ten times slower than its disk"),
+            (200, 20, None, 19, "its disk is the limit"),
+            (10, 20, None, 19, "a fast disk earns no more than the time that has passed"),
+            (200, 20, Some(1_050), 0, "it has caught up within the usual time"),
+            (2_000, 20, None, 1, "it is ten times slower than its disk"),
             (u64::MAX, 20, None, 0, "it is stuck"),
-            (200, 20, Some(5_050), 5, "it has caught up, and then stores new writes"),
+            (200, 20, Some(5_050), 4, "it has caught up, and then stores new writes"),
             (200, 600, None, 60, "it never finishes"),
         ] {
             assert_eq!(extension(interval_ms, seconds, caught_up_ms), Duration::from_secs(expected), "{why}");

@@ -136,8 +136,8 @@ pub trait Cluster {
         call.await
     }
 
-    /// Updates the members' fsync counts, unless their observers do that on their own.
-    fn sample_syncs(&self) {}
+    /// Updates the members' counts of fsyncs and WAL segments, unless their observers do that on their own.
+    fn sample_disk(&self) {}
 
     /// Returns whether a step is still checking a separate cluster.
     fn has_side_cluster(&self) -> bool {

@@ -250,7 +250,7 @@ impl Probes for RunProbes {
             "disk_bytes" => self.of_members(call, |m| number(m.disk_bytes())),
             "wal_appends" => self.of_members(call, |m| number(m.observer.with(|seen| seen.appended.between(from, to)))),
             "fsyncs" => {
-                self.cluster.sample_syncs();
+                self.cluster.sample_disk();
                 if !self.cluster.machines().iter().all(|m| m.observer.with(|seen| seen.syncs.is_exact(from, to))) {
                     return Err(EvalError::Forgotten(format!("fsyncs in {}..{}", window.from, window.to)));
                 }

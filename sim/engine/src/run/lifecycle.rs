@@ -459,7 +459,7 @@ impl Run {
     }
 
     fn poll(&mut self) -> Option<RunFailure> {
-        self.cluster.sample_syncs();
+        self.cluster.sample_disk();
         self.nemesis.update_excuses();
         self.extend_deadlines();
         if let Some(broken) = self.judged() {
@@ -615,7 +615,7 @@ impl Run {
 
     fn counters(&self) -> BTreeMap<String, u64> {
         let mut counters = BTreeMap::new();
-        self.cluster.sample_syncs();
+        self.cluster.sample_disk();
         for machine in self.cluster.machines() {
             *counters.entry("syncs".to_owned()).or_default() += machine.observer.with(|seen| seen.syncs.total());
         }

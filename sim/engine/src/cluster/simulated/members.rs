@@ -447,8 +447,8 @@ impl Cluster for SimCluster {
         self.side_machines.try_lock().is_err()
     }
 
-    fn sample_syncs(&self) {
-        self.machines.iter().for_each(|machine| machine.observer.sample_syncs());
+    fn sample_disk(&self) {
+        self.machines.iter().for_each(|machine| machine.observer.sample_disk());
     }
 
     fn wipe(&self, number: u64) {

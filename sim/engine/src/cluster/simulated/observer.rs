@@ -107,8 +107,8 @@ impl MemberObserver {
         *self.tail.lock().expect("one thread") = Default::default();
     }
 
-    /// Counts the fsyncs that have started on the member's disk since the last call.
-    pub fn sample_syncs(&self) {
+    /// Counts the fsyncs and WAL segments that have begun on the member's disk since the last call.
+    pub fn sample_disk(&self) {
         let now = self.run_log.now();
         let total = self.disk.counters().syncs;
         self.change(|seen| seen.syncs.add(now, total - seen.syncs.total()));

@@ -20,8 +20,11 @@ impl Run {
             return;
         }
         let disk = &self.resolved.cluster.disk;
-        let longest_fsync = (disk.fsync.high + disk.names.high).to_std();
-        let catch_up = self.catch_up.get_or_insert_with(|| CatchUp::new(longest_fsync));
+        let longest_operation = (disk.fsync.high + disk.names.high).to_std();
+        let catch_up = self.catch_up.get_or_insert_with(|| CatchUp::new(longest_operation));
+        if self.cluster.members().all(|machine| catch_up.has_caught_up(MemberId(machine.number))) {
+            return;
+        }
         let committed = self.cluster.members().map(|machine| machine.observer.with(|seen| seen.committed));
         let committed = committed.max().unwrap_or_default();
         let before = catch_up.longest();

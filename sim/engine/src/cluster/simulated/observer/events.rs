@@ -58,7 +58,7 @@ impl Observer for MemberObserver {
     }
 
     fn observe(&self, event: Event<'_>) {
-        self.sample_syncs();
+        self.sample_disk();
         self.resources.note(&event, || self.run_log.now());
         match event {
             Event::Booted { .. } => self.on_startup(event),
