@@ -26,8 +26,9 @@ use crate::observe::run_log::RunLog;
 
 /// The interval at which the limits are checked during the run.
 const LIMITS_INTERVAL: Duration = Duration::from_millis(250);
-/// The shortest and the longest pause between two searches for leaks.
-const PAUSES: (Duration, Duration) = (Duration::from_millis(20), Duration::from_secs(2));
+/// The shortest and the longest pause between two searches for leaks. The longest is no multiple of a member's timers, or every
+/// search could meet a short periodic task.
+const PAUSES: (Duration, Duration) = (Duration::from_millis(20), Duration::from_millis(2_063));
 /// How long a member may take to release a resource. Its longest timeout is that of a stalled backup, at 120 s.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(150);
 /// The same for garbage in the WAL. After a scan that found nothing to move, the collector pauses for 61 intervals of 5 s.
