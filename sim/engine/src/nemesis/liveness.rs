@@ -36,6 +36,7 @@ use crate::cluster::connection::Connection;
 use crate::cluster::simulated::resources::inspector;
 use crate::cluster::{Cluster, Host};
 use crate::env::net::{Effect, Kinds, Rule};
+use crate::observe::status::Status;
 
 /// The time in which operators' steps must end and the cluster must recover, before a minority loses power.
 const RECOVERED_WITHIN: Duration = Duration::from_nanos(Liveness::PHASE_MAX.0 as u64);
@@ -228,11 +229,11 @@ impl Nemesis {
     fn has_all_voters(&self) -> bool {
         let configuration = self.cluster.names().configuration();
         let voters = self.cluster.names().voters();
-        let serves = |number: &u64| self.cluster.machine(*number).observer.with(|seen| seen.ready && 0 < seen.applied);
+        let serves = |seen: &Status| seen.ready && !seen.is_stopping && 0 < seen.applied;
         self.cluster.leader().is_some()
             && configuration.outgoing.is_empty()
             && configuration.voters.len() == voters.len()
-            && voters.iter().all(serves)
+            && voters.iter().all(|number| self.cluster.machine(*number).observer.with(serves))
     }
 
     /// Returns, for each member and each client, whether it has completed a round in time.

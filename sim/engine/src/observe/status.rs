@@ -41,6 +41,8 @@ pub struct Status {
     pub state_hash: u128,
     /// Whether it serves clients.
     pub ready: bool,
+    /// Whether a graceful shutdown is in progress.
+    pub is_stopping: bool,
     /// The time at which it began to serve clients.
     pub ready_since: Duration,
     /// The ID in its data directory, once its server has reported that the cluster does not have that ID.
@@ -105,6 +107,7 @@ impl StatusReporter {
             seen.migration.take().into_iter().for_each(|place| self.run_log.ended(place));
             seen.standing = SoftState { term: seen.standing.term, ..SoftState::default() };
             seen.ready = false;
+            seen.is_stopping = false;
             led
         };
         if led {
@@ -116,6 +119,7 @@ impl StatusReporter {
     /// Records that the process was asked to stop. A graceful shutdown can take as long as a request timeout, so the
     /// checkers no longer expect the member to serve clients.
     pub fn stopping(&self) {
+        self.change(|seen| seen.is_stopping = true);
         self.run_log.observe(Observation::Stopping { member: self.number });
     }
 
