@@ -464,6 +464,7 @@ impl Shrinker<'_> {
     }
 
     fn finish(self, from: Size, first: &RunReport, build: Build) -> Result<Outcome, ShrinkError> {
+        (self.tell)("testing the likely cause, which the time limit does not include");
         let seed = self.best.decisions.seed();
         let attempt = self.best.attempt(&self.file, seed);
         let (report, events) = attempt.run_with_events(self.world).map_err(ShrinkError::Trace)?;
