@@ -137,6 +137,46 @@ fn neither_a_slow_disk_nor_missing_relays_excuse_a_leader_that_commits_nothing()
 }
 
 #[test]
+fn a_slow_leader_hands_over_to_a_quorum_with_a_voter_that_it_does_not_reach() {
+    const SLOW: &str = r#"
+        scn = 2
+        name = "hidden"
+        cluster = { nodes = 3, indirect_paths = false, transfer_slow_leader = true }
+        run = { for = "200s", settle = "1s" }
+        step = [
+            { at = "2s", do = "transfer", to = "n1" },
+            { at = "9s", do = "cut", link = "n1 -/- n2" },
+            { at = "9s", do = "slow", link = "n1 <-> n3", add = "1s..2s" },
+            { at = "10s", do = "quiesce", liveness = "lasting_faults", faulty = "n1" },
+        ]
+    "#;
+    let text = sim("run", SLOW, &["--mutant", "leader-ignores-hidden-voter"]);
+    assert!(text.contains("the quorum n2, n3 has had no fault for 60s"), "{text}");
+    let text = sim("run", SLOW, &[]);
+    assert!(text.contains(" ok") && !text.contains("FAILED"), "{text}");
+}
+
+#[test]
+fn no_minority_is_taken_down_before_a_member_has_returned_from_a_clean_stop() {
+    const STOPPING: &str = r#"
+        scn = 2
+        name = "stopping"
+        cluster = { disk = { fsync = "100ms" } }
+        run = { for = "100s", settle = "1s" }
+        step = [
+            { at = "9s", do = "restart", node = "follower", kind = "clean", down = "70s" },
+            { at = "9001ms", do = "quiesce", liveness = "minority_loss" },
+        ]
+    "#;
+    let trace = tempfile::NamedTempFile::new().expect("a temporary file");
+    let text = sim("run", STOPPING, &["--trace", trace.path().to_str().expect("a plain path")]);
+    assert!(text.contains(" ok") && !text.contains("FAILED"), "{text}");
+    let trace = std::fs::read_to_string(trace).expect("the trace");
+    let (before, _) = trace.split_once(r#""event":"liveness""#).expect("the check begins");
+    assert_eq!(before.matches(r#""event":"ready""#).count(), 4, "three members start, and one starts again");
+}
+
+#[test]
 fn neither_a_former_leader_nor_a_lossy_link_without_relays_excuses_a_quorum_that_elects_nobody() {
     let mutants = "[{ name = 'prevote-term-echo', on = 'n2' }, { name = 'prevote-term-echo', on = 'n3' }]";
     let scenario = CLUSTER

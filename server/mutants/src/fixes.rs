@@ -61,6 +61,10 @@ macro_rules! before_fixes { ($($first:tt)*) => { crate::known::after_known_bugs!
         "followers wait for the election timeout, because the leader's dying process has accepted one more connection";
     ProbesShareLimit = 294, "probes-share-limit", Own,
         "a leader that serves no quorum stays, because the voters count the probes that exceed their own limit on peer RPCs as lost";
+    StalledLeaderSeeksNoVoter = 295, "stalled-leader-seeks-no-voter", Own,
+        "a leader that cannot commit stays, because it takes a voter for dead that only its followers reach";
+    VerySlowLeaderStays = 296, "very-slow-leader-stays", Own,
+        "a leader whose round trips take many seconds stays, because it blames its own load, and its surveys never finish";
     BenignSmallBatches = 54, "benign-small-batches", Benign,
         "a group commit omits the one pending write that is queued behind it";
     BenignExtraHeartbeat = 55, "benign-extra-heartbeat", Benign,

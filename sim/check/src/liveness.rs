@@ -2,7 +2,7 @@
 //!
 //! With one of these excuses, the quorum is disconnected from all other members, and must then serve alone:
 //!
-//! - The leader is outside the quorum, relaying is off, and the leader's link to this member is broken, or to one that it needs to commit.
+//! - The leader is outside the quorum, relaying is off, and the leader's link to this member is broken.
 //! - An operator has chosen such a leader, and it commits although its links are faulty.
 //! - A link of such a leader lacks bandwidth, or drops some kinds of small messages.
 //! - Too little time has passed on the clock of such a leader, on which leases and its own timeouts count.
@@ -59,14 +59,9 @@ pub async fn excuse(facts: &impl Facts, unserved: MemberId, quorum: &[u64], othe
         return Some(Cause::MissingEntries);
     }
     let leader = facts.leader().filter(|leader| others.contains(leader));
-    if let Some(leader) = leader
-        && quorum.iter().any(|member| lacks_relay(facts, leader, *member))
-    {
-        // To the leader, such a member looks dead, so a leader that cannot commit sees no quorum that could replace it.
-        let is_affected = unserved == MemberId::ANY || lacks_relay(facts, leader, unserved.0);
-        if is_affected || !facts.commits(leader).await {
-            return Some(Cause::NoRelay);
-        }
+    let mut in_use = quorum.iter().filter(|member| [MemberId::ANY, MemberId(**member)].contains(&unserved));
+    if leader.is_some_and(|leader| in_use.any(|member| lacks_relay(facts, leader, *member))) {
+        return Some(Cause::NoRelay);
     }
     let hinders = |leader: u64| quorum.iter().any(|member| facts.has_degraded_route(leader, *member));
     if unserved == MemberId::ANY {

@@ -141,11 +141,10 @@ fn a_cut_link_excuses_only_while_one_of_its_ends_does_not_relay() {
 }
 
 #[test]
-fn the_cut_link_of_another_member_excuses_only_if_the_leader_cannot_commit() {
+fn the_cut_link_of_another_member_is_no_excuse_even_if_the_leader_cannot_commit() {
     let cut = Cluster { cut: Some([1, 3]), relaying_off: Some(1), commits: false, ..PLAIN };
-    assert_eq!(excuse(N4, cut), Some(Cause::NoRelay));
+    assert_eq!(excuse(N4, cut), None);
     assert_eq!(excuse(N4, Cluster { commits: true, ..cut }), None);
-    assert_eq!(excuse(N4, Cluster { cut: None, ..cut }), None);
 }
 
 #[test]

@@ -6,7 +6,7 @@
 //! A leader's own load delays its messages too, and would move to its successor. Before a busy leader hands over for slow links, it therefore
 //! holds proposals back until its followers have caught up, and measures the links again.
 //!
-//! That takes about two round trips. A link that merely has too little bandwidth therefore counts as overloaded.
+//! That takes about two round trips. A link that merely has too little bandwidth therefore counts as overloaded, unless it is [very slow](very_slow).
 //! Slowness that all members share moves no leader, and neither does a follower that keeps restarting.
 
 mod appointment;
@@ -18,6 +18,7 @@ mod rule;
 mod stall;
 mod survey;
 mod unserved;
+mod very_slow;
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
@@ -77,7 +78,7 @@ pub(super) struct Moment<'a> {
 enum Phase {
     #[default]
     Watching,
-    /// Those that have not responded are asked once more if `may_repeat` holds.
+    /// If `may_repeat` holds, a second survey may follow, for the voters that have not responded or seem dead.
     Surveying { reason: Reason, survey: Survey, may_repeat: bool },
     /// Proposals are held back until the followers have stored the `backlog`, and then until they have responded once more.
     /// The log may still grow, because the leader's own small entries are never held back.
@@ -201,13 +202,13 @@ impl Handover {
         let is_member = |id: &NodeId| at.raft.progress().any(|(follower, _)| follower == *id);
         self.leadership.delays.tick(at.now, self.context.request_timeout(), is_member);
         self.measure_lags(at.raft);
-        let reason = self.reason(at);
+        let reason = self.reason(at).map(|reason| self.let_survey_finish(at, reason));
         let is_over = reason.is_none() && self.leadership.retry.is_none_or(|(_, next)| next + EPISODE_GAP <= at.now);
         self.leadership.transferee.take_if(|_| is_over);
         let reason = reason.filter(|_| at.raft.transferring().is_none());
         match (std::mem::take(&mut self.leadership.phase), reason) {
             (Phase::Watching | Phase::Surveying { .. }, None) => {}
-            (Phase::Watching, Some(reason)) if self.must_wait(reason, at.now) => {}
+            (Phase::Watching, Some(reason)) if self.must_wait(at, reason) => {}
             (Phase::Surveying { reason: first, mut survey, may_repeat }, Some(reason))
                 if self.is_answered_by(reason, first) =>
             {
@@ -254,10 +255,10 @@ impl Handover {
         if reason.is_delay() { first.is_delay() } else { reason <= first }
     }
 
-    fn must_wait(&self, reason: Reason, now: Duration) -> bool {
-        let is_overloaded = now < self.leadership.overloaded_until && self.may_be_overloaded(now);
+    fn must_wait(&self, at: Moment<'_>, reason: Reason) -> bool {
+        let is_overloaded = at.now < self.leadership.overloaded_until && self.may_be_overloaded(at);
         let is_early =
-            self.leadership.retry.is_some_and(|(last, at)| now < at && (reason <= last || reason.is_delay()));
+            self.leadership.retry.is_some_and(|(last, next)| at.now < next && (reason <= last || reason.is_delay()));
         is_early || reason == Reason::SlowLinks && is_overloaded
     }
 
@@ -284,6 +285,16 @@ impl Handover {
         let configuration = at.raft.configuration();
         let voters = configuration.voters.union(&configuration.outgoing).filter(|id| id.0 != self.context.ids.member);
         voters.copied().filter(|id| at.contacts.since(*id, at.now).is_some() || self.is_relayed(*id)).collect()
+    }
+
+    /// Whether a leader that cannot serve must ask the others which voters they reach. Without relaying, a voter that seems
+    /// dead from here may complete their quorum.
+    fn seeks_hidden_voter(&self, at: Moment<'_>, reason: Reason) -> bool {
+        let followers = self.followers(at);
+        let seems_dead = |id: &NodeId| id.0 != self.context.ids.member && !followers.contains(id);
+        let seeks = Reason::FullDisk < reason && at.raft.configuration().voters.iter().any(seems_dead);
+        mutant!(self.context.config.mutants, StalledLeaderSeeksNoVoter, when seeks => return false);
+        seeks
     }
 
     /// The other voters that respond to heartbeats, however slowly.
@@ -316,11 +327,15 @@ impl Handover {
         self.leadership.linked_before = (is_first && reason.is_delay()).then(|| self.linked(at));
         let context = &self.context;
         let mut voters = if reason.is_delay() { self.responders(at) } else { self.followers(at) };
-        voters.retain(|id| !self.leadership.reports.contains_key(id));
+        let seeks_hidden_voter = !is_first && self.seeks_hidden_voter(at, reason);
+        voters.retain(|id| seeks_hidden_voter || !self.leadership.reports.contains_key(id));
         // Heartbeats keep a leader in place over links whose round trips exceed the usual timeout.
         let may_repeat = is_first && !reason.is_delay();
-        let timeout = match reason.is_delay() {
-            true => context.request_timeout() + 2 * fitness::delay_max(context),
+        // The first attempt does not wait for measurements over such links, because a guess may be enough.
+        let is_patient = reason.is_delay() || seeks_hidden_voter && self.leadership.retry.is_some();
+        let round_trips = 2 * self.very_slow_round_trip(at).unwrap_or_default();
+        let timeout = match is_patient {
+            true => context.request_timeout().max(round_trips) + 2 * fitness::delay_max(context),
             false if may_repeat => context.config.election_timeout,
             false => context.request_timeout(),
         };
@@ -328,7 +343,7 @@ impl Handover {
         let unserved = Vec::from_iter(voters.iter().filter(|id| self.leadership.unserved.is_suspect(**id)));
         let unserved = self.leadership.surveys.checked_rem(unserved.len()).map_or(0, |place| unserved[place].0);
         self.leadership.surveys += 1;
-        let links = (reason.is_delay(), unserved);
+        let links = (reason.is_delay() || seeks_hidden_voter, unserved);
         let survey = Survey::begin((context.clone(), self.peer_rpcs.clone()), voters, links, timeout);
         self.leadership.phase = Phase::Surveying { reason, survey, may_repeat };
     }
@@ -360,12 +375,14 @@ impl Handover {
         let view = self.view(at, reason, assumes);
         let is_allowed =
             reason != Reason::SlowLinks || self.context.config.transfer_slow_leader && self.has_been_slow(at.now);
-        let action = self.action(at, reason, &view).filter(|_| is_allowed);
+        let is_outdated = reason.is_delay() && self.has_just_recovered(at);
+        let action = self.action(at, reason, &view).filter(|_| is_allowed && !is_outdated);
         // After a failed transfer, the missing report may be all that keeps this leader from stepping down.
         let transfers_again = matches!(action, Some(Action::Transfer(_))) && self.leadership.transferee.is_some();
         mutant!(self.context.config.mutants, FailedTransferIgnoresSlowVoter,
             when transfers_again && may_repeat && has_silent_voter => let transfers_again = false);
-        if (action.is_none() || transfers_again) && may_repeat && has_silent_voter {
+        let lacks_reports = has_silent_voter || self.seeks_hidden_voter(at, reason);
+        if (action.is_none() || transfers_again) && may_repeat && lacks_reports {
             self.survey(at, reason, false);
             return None;
         }
@@ -397,8 +414,8 @@ impl Handover {
         let longest_wait = view.longest_wait();
         // Before a transfer that has failed, the links were found to be at fault.
         let is_in_doubt = reason == Reason::SlowLinks && self.leadership.transferee.is_none();
-        if action.is_some() && is_in_doubt && self.may_be_own_fault(at.now, view) {
-            let until = at.now + (DRAIN_FACTOR * longest_wait).min(self.context.request_timeout() * 3 / 4);
+        if action.is_some() && is_in_doubt && self.may_be_own_fault(at, view) {
+            let until = at.now + (DRAIN_FACTOR * longest_wait).min(self.drain_max());
             self.leadership.phase = Phase::Draining { backlog: Some(at.raft.last_index()), until };
             return None;
         }
@@ -406,10 +423,10 @@ impl Handover {
     }
 
     /// Whether this leader's own load may explain why another would do better. Load delays heartbeats, but loses none.
-    fn may_be_own_fault(&self, now: Duration, mut view: View) -> bool {
+    fn may_be_own_fault(&self, at: Moment<'_>, mut view: View) -> bool {
         let links = &mut view.voters.get_mut(&view.leader).expect("the leader is a voter").links;
         links.iter_mut().for_each(|(id, delay)| *delay = self.leadership.delays.typical_loss(*id));
-        self.may_be_overloaded(now) && view.successors().is_empty()
+        self.may_be_overloaded(at) && view.successors().is_empty()
     }
 
     fn retry_interval(&self, reason: Reason) -> Duration {

@@ -28,13 +28,17 @@ impl Handover {
         let unreported = self.responders(at).into_iter().filter(|_| reason.is_delay());
         // Without relaying, a voter that only others reach seems dead, although it would complete their quorum.
         let measured = reports.values().filter_map(|report| report.fitness.as_ref()).flat_map(|it| &it.round_trips);
-        let hidden = measured.map(|link| NodeId(link.peer)).filter(|_| reason == Reason::UnservedFollower);
+        let hidden = measured.map(|link| NodeId(link.peer));
         let hidden = Vec::from_iter(hidden.filter(|id| *id != leader && raft.configuration().voters.contains(id)));
         mutant!(config.mutants, LeaderIgnoresHiddenVoter,
             when hidden.iter().any(|id| !reports.contains_key(id)) => let hidden = Vec::new());
         let unreported =
             unreported.chain(hidden).map(|id| (id, Voter { condition: Condition::Unfit, ..Voter::default() }));
         let mut voters = BTreeMap::from_iter(unreported.chain(assumed).chain(reported));
+        if !reason.is_delay() {
+            // Any links have been measured only to find hidden voters.
+            voters.values_mut().for_each(|voter| voter.links.clear());
+        }
         let waits_for_disk = |id: &NodeId| reports.get(id).is_some_and(|it| survey::waits_for_disk(it, wanted[id]));
         let unreached = BTreeSet::from_iter(wanted.keys().copied().filter(|id| !waits_for_disk(id)));
 
@@ -86,7 +90,8 @@ impl Handover {
         let (successors, Leadership { term, transferee, .. }) = (view.successors(), &self.leadership);
         let has_failed = transferee.is_some();
         mutant!(self.context.config.mutants, FailedHandoverIsRepeated, when has_failed => let has_failed = false);
-        let is_hopeless = has_failed || successors.is_subset(&view.unreached) || reason == Reason::StalledReplication;
+        let is_too_slow = reason == Reason::StalledReplication || self.very_slow_round_trip(at).is_some();
+        let is_hopeless = has_failed || is_too_slow || successors.is_subset(&view.unreached);
         // A leader that is only short of space still serves well.
         let holds_back = view.voters[&view.leader].condition != Condition::ShortOfSpace || self.has_been_slow(at.now);
         let random = RandomPurpose::Successor.number(self.context.env.seed ^ term.0);

@@ -135,10 +135,11 @@ impl Handover {
     }
 
     /// Whether this leader has sent so much that it may have filled its links itself.
-    pub(super) fn may_be_overloaded(&self, now: Duration) -> bool {
+    pub(super) fn may_be_overloaded(&self, at: Moment<'_>) -> bool {
         self.leadership.slowness.as_ref().is_some_and(|it| {
-            let light = LIGHT_BYTES_PER_SECOND * (now - it.since).as_secs();
-            light < it.sent_bytes || it.snapshot_news != self.transfers.news()
+            let light = LIGHT_BYTES_PER_SECOND * (at.now - it.since).as_secs();
+            let has_sent_much = light < it.sent_bytes && !self.is_slower_than_its_load(at);
+            has_sent_much || it.snapshot_news != self.transfers.news()
         })
     }
 

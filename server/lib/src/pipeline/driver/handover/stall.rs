@@ -106,7 +106,7 @@ fn message_bytes(config: &Config, raft: &Raft) -> usize {
 }
 
 /// The time needed to send one message to each of the other members at the slowest supported rate.
-fn sending_time(message_bytes: usize, others: usize) -> Duration {
+pub(super) fn sending_time(message_bytes: usize, others: usize) -> Duration {
     Duration::from_secs((message_bytes * others).div_ceil(SLOWEST_BYTES_PER_SECOND) as u64)
 }
 
