@@ -20,7 +20,7 @@ use crate::runner::plan::{Plan, PlannedFile};
 /// With more files than this, each gets a single row.
 const DETAILED_FILES_MAX: usize = 10;
 
-const LEGEND: &str = "Measured from the end of the cluster's startup. Latency covers only successful calls.";
+const LEGEND: &str = "Measured from the first successful call. Latency covers only successful calls.";
 
 /// One measured quantity.
 struct Column {
