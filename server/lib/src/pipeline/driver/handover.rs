@@ -54,8 +54,6 @@ const EPISODE_GAP: Duration = Duration::from_secs(60);
 /// After its own load has seemed to be the cause, a leader does not hold proposals back again for some time, which
 /// doubles while the overload lasts. The first time is short, because a faulty link can look like load once.
 const OVERLOAD_INTERVALS: RangeInclusive<Duration> = Duration::from_secs(10)..=Duration::from_secs(60);
-/// It holds them back for at most this many times as long as a write takes.
-const DRAIN_FACTOR: u32 = 6;
 
 /// What the driver does about its leadership.
 pub(super) enum Action {
@@ -202,7 +200,7 @@ impl Handover {
         let is_member = |id: &NodeId| at.raft.progress().any(|(follower, _)| follower == *id);
         self.leadership.delays.tick(at.now, self.context.request_timeout(), is_member);
         self.measure_lags(at.raft);
-        let reason = self.reason(at).map(|reason| self.let_survey_finish(at, reason));
+        let reason = self.reason(at).map(|reason| self.underlying_reason(at, reason));
         let is_over = reason.is_none() && self.leadership.retry.is_none_or(|(_, next)| next + EPISODE_GAP <= at.now);
         self.leadership.transferee.take_if(|_| is_over);
         let reason = reason.filter(|_| at.raft.transferring().is_none());
@@ -415,7 +413,7 @@ impl Handover {
         // Before a transfer that has failed, the links were found to be at fault.
         let is_in_doubt = reason == Reason::SlowLinks && self.leadership.transferee.is_none();
         if action.is_some() && is_in_doubt && self.may_be_own_fault(at, view) {
-            let until = at.now + (DRAIN_FACTOR * longest_wait).min(self.drain_max());
+            let until = at.now + self.drain_time(at, longest_wait);
             self.leadership.phase = Phase::Draining { backlog: Some(at.raft.last_index()), until };
             return None;
         }

@@ -23,18 +23,17 @@ impl Handover {
         let wanted = stall.wanted(config, raft);
         let assumed = raft.progress().filter(|(id, _)| assumes && followers.contains(id));
         let assumed = assumed.map(|(id, it)| (id, Voter { last_index: it.matched.0, ..Voter::default() }));
-        let reported = reports.iter().map(|(id, report)| (*id, survey::voter(config, report)));
+        let reported = Vec::from_iter(reports.iter().map(|(id, report)| (*id, survey::voter(&self.context, report))));
+        let unfit = |is_hidden| Voter { condition: Condition::Unfit, is_hidden, ..Voter::default() };
         // A responder whose report is missing still has clients, but cannot be the successor.
-        let unreported = self.responders(at).into_iter().filter(|_| reason.is_delay());
+        let unreported = self.responders(at).into_iter().filter(|_| reason.is_delay()).map(|id| (id, unfit(false)));
         // Without relaying, a voter that only others reach seems dead, although it would complete their quorum.
-        let measured = reports.values().filter_map(|report| report.fitness.as_ref()).flat_map(|it| &it.round_trips);
-        let hidden = measured.map(|link| NodeId(link.peer));
+        let hidden = reported.iter().flat_map(|(_, voter)| &voter.reaches).copied();
         let hidden = Vec::from_iter(hidden.filter(|id| *id != leader && raft.configuration().voters.contains(id)));
         mutant!(config.mutants, LeaderIgnoresHiddenVoter,
             when hidden.iter().any(|id| !reports.contains_key(id)) => let hidden = Vec::new());
-        let unreported =
-            unreported.chain(hidden).map(|id| (id, Voter { condition: Condition::Unfit, ..Voter::default() }));
-        let mut voters = BTreeMap::from_iter(unreported.chain(assumed).chain(reported));
+        let hidden = hidden.into_iter().map(|id| (id, unfit(true)));
+        let mut voters = BTreeMap::from_iter(hidden.chain(unreported).chain(assumed).chain(reported));
         if !reason.is_delay() {
             // Any links have been measured only to find hidden voters.
             voters.values_mut().for_each(|voter| voter.links.clear());

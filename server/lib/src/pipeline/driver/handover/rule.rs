@@ -37,6 +37,10 @@ pub(super) struct Voter {
     pub last_index: u64,
     /// Whether its own entries have recently not got through.
     pub has_stepped_down: bool,
+    /// Whether it is known only from the reports of others.
+    pub is_hidden: bool,
+    /// The voters to which it has measured a working link.
+    pub reaches: BTreeSet<NodeId>,
 }
 
 /// The leader's knowledge of its cluster.
@@ -155,12 +159,21 @@ impl View {
         self.electable_among(&untried, random).or_else(|| self.electable_among(successors, random))
     }
 
+    /// Whether a voter has working links to a quorum that may elect it. Only then do hidden voters count, because they show that
+    /// links are broken and that nothing is relayed.
+    fn reaches_electorate(&self, candidate: NodeId) -> bool {
+        let own = &self.voters[&candidate];
+        let grants =
+            |id| own.reaches.contains(&id) && self.voters.get(&id).is_some_and(|it| it.last_index <= own.last_index);
+        quorum::is_quorum(&self.configuration, |id| id == candidate || id != self.leader && grants(id))
+    }
+
     fn electable_among(&self, successors: &BTreeSet<NodeId>, random: u64) -> Option<NodeId> {
         let wins = |candidate: &NodeId, silent_grants: bool| {
             let own = self.voters[candidate].last_index;
-            let grants =
-                |id| id != self.leader && self.voters.get(&id).map_or(silent_grants, |it| it.last_index <= own);
-            quorum::is_quorum(&self.configuration, grants)
+            let seen = |id| self.voters.get(&id).filter(|it| !it.is_hidden);
+            let grants = |id| id != self.leader && seen(id).map_or(silent_grants, |it| it.last_index <= own);
+            quorum::is_quorum(&self.configuration, grants) || self.reaches_electorate(*candidate)
         };
         let sure = Vec::from_iter(successors.iter().filter(|id| wins(id, false)));
         let beyond_fault = Vec::from_iter(sure.iter().copied().filter(|id| self.unreached.contains(id)));

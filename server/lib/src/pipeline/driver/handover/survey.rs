@@ -14,7 +14,6 @@ use tokio::task::JoinHandle;
 
 use super::reason::SLOW_FOR;
 use super::rule::{Condition, FACTOR, Voter};
-use crate::config::Config;
 use crate::error::RequestError;
 use crate::member::Context;
 use crate::peers::rpcs::PeerRpcs;
@@ -74,21 +73,25 @@ impl Drop for Survey {
 }
 
 /// What a report shows. An earlier release reports neither its disk's delay nor its links.
-pub(super) fn voter(config: &Config, report: &VersionsTold) -> Voter {
+pub(super) fn voter(context: &Context, report: &VersionsTold) -> Voter {
     let fitness = report.fitness.clone().unwrap_or_default();
     let disk = Duration::from_micros(fitness.disk_delay_us);
     let condition = match () {
-        () if config.limits.disk_patience / FACTOR <= disk && !report.is_synced => Condition::Stalled,
+        () if context.config.limits.disk_patience / FACTOR <= disk && !report.is_synced => Condition::Stalled,
         () if fitness.is_full => Condition::Stalled,
         () if fitness.is_corrupt => Condition::Unfit,
         () if !report.has_space => Condition::ShortOfSpace,
         () => Condition::Sound,
     };
     let links = fitness.round_trips.iter().map(|it| (NodeId(it.peer), Duration::from_micros(it.duration_us)));
+    // A link that fails the test with large requests is reported with the request timeout, even if the peer is dead.
+    let reaches = links.clone().filter(|(_, delay)| *delay < context.request_timeout()).map(|(id, _)| id);
     Voter {
         condition,
         disk,
+        reaches: reaches.collect(),
         links: links.collect(),
+        is_hidden: false,
         last_index: report.last_index,
         has_stepped_down: fitness.has_stepped_down,
     }

@@ -1,7 +1,7 @@
 //! Recognizes a leader whose round trips to every quorum take seconds, so that the usual steps of a handover cannot finish.
 //!
 //! A drain needs two round trips, a transfer must end within an election timeout, and a stall comes and goes with each commit.
-//! Such a leader waits longer for its survey, judges its own load by the data in flight, and steps down without a transfer.
+//! Such a leader waits longer for its survey, drains only with much data in flight but then for longer, and steps down without a transfer.
 
 use std::time::Duration;
 
@@ -10,13 +10,23 @@ use evenkeel_raft::{NodeId, mutant, quorum};
 use super::reason::Reason;
 use super::{Handover, Moment, Phase, stall};
 
+/// A drain lasts for at most this many times as long as a write takes,
+const DRAIN_FACTOR: u32 = 6;
+/// or for so many very slow round trips.
+const DRAIN_ROUND_TRIPS: u32 = 3;
+
 impl Handover {
-    /// The longest time for which proposals are held back.
-    pub(super) fn drain_max(&self) -> Duration {
+    /// The longest time for which proposals are held back. Over very slow links, they would time out anyway.
+    pub(super) fn drain_time(&self, at: Moment<'_>, longest_wait: Duration) -> Duration {
+        let usual = (DRAIN_FACTOR * longest_wait).min(self.usual_drain_max());
+        self.very_slow_round_trip(at).map_or(usual, |round_trip| DRAIN_ROUND_TRIPS * round_trip)
+    }
+
+    fn usual_drain_max(&self) -> Duration {
         self.context.request_timeout() * 3 / 4
     }
 
-    /// The latest round-trip time to the nearest quorum, if it is too long for a drain.
+    /// The latest round-trip time to the nearest quorum, if it is too long for the usual drain.
     pub(super) fn very_slow_round_trip(&self, at: Moment<'_>) -> Option<Duration> {
         let responders = self.responders(at);
         let round_trip = |id| self.leadership.delays.latest_round_trip(id).filter(|_| responders.contains(&id));
@@ -24,7 +34,7 @@ impl Handover {
             |id: NodeId, time| id.0 == self.context.ids.member || round_trip(id).is_some_and(|it| it <= time);
         let has_quorum = |time: &Duration| quorum::is_quorum(at.raft.configuration(), |id| responds(id, *time));
         let nearest = responders.iter().filter_map(|id| round_trip(*id)).filter(has_quorum).min();
-        let very_slow = nearest.filter(|round_trip| self.drain_max() < 2 * *round_trip);
+        let very_slow = nearest.filter(|round_trip| self.usual_drain_max() < 2 * *round_trip);
         mutant!(self.context.config.mutants, VerySlowLeaderStays, when very_slow.is_some() => return None);
         very_slow
     }
@@ -41,9 +51,13 @@ impl Handover {
         self.very_slow_round_trip(at).is_some() && self.responders(at).into_iter().all(has_sped_up)
     }
 
-    /// Returns the reason of the survey in progress instead of a stall that is only a symptom of it.
-    pub(super) fn let_survey_finish(&self, at: Moment<'_>, reason: Reason) -> Reason {
-        let Phase::Surveying { reason: first, .. } = self.leadership.phase else { return reason };
+    /// Returns the reason of the survey or the drain in progress instead of a stall that is only a symptom of it.
+    pub(super) fn underlying_reason(&self, at: Moment<'_>, reason: Reason) -> Reason {
+        let first = match self.leadership.phase {
+            Phase::Watching => return reason,
+            Phase::Surveying { reason: first, .. } => first,
+            Phase::Draining { .. } => Reason::SlowLinks,
+        };
         let may_be_symptom = reason == Reason::StalledReplication && first.is_delay();
         if may_be_symptom && self.very_slow_round_trip(at).is_some() { first } else { reason }
     }

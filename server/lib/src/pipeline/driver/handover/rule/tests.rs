@@ -172,6 +172,17 @@ fn the_successor_can_win_and_is_beyond_the_fault_if_possible() {
 }
 
 #[test]
+fn a_hidden_voter_counts_only_for_a_successor_that_reaches_a_whole_quorum() {
+    let mut view = View { unreached: [2, 3, 4].map(NodeId).into(), ..cluster(4, |_, _| 1) };
+    voter(&mut view, 1).condition = Condition::Unfit;
+    *voter(&mut view, 2) = Voter { condition: Condition::Unfit, is_hidden: true, ..Voter::default() };
+    for (reached, expected) in [(&[2][..], None), (&[4], None), (&[1, 2], None), (&[2, 4], Some(NodeId(3)))] {
+        voter(&mut view, 3).reaches = reached.iter().copied().map(NodeId).collect();
+        assert_eq!(view.electable(&view.successors(), 0), expected, "n3 reaches {reached:?}");
+    }
+}
+
+#[test]
 fn a_voter_that_has_stepped_down_itself_is_the_last_choice() {
     let mut view = View { unreached: [2, 3, 4, 5].map(NodeId).into(), ..cluster(5, |_, _| 1) };
     voter(&mut view, 1).condition = Condition::Unfit;
