@@ -12,14 +12,15 @@ use super::{Handover, Moment, Phase, stall};
 
 /// A drain lasts for at most this many times as long as a write takes,
 const DRAIN_FACTOR: u32 = 6;
-/// or for so many very slow round trips.
+/// or for so many very slow round trips, each of which counts with at most the request timeout.
 const DRAIN_ROUND_TRIPS: u32 = 3;
 
 impl Handover {
-    /// The longest time for which proposals are held back. Over very slow links, they would time out anyway.
+    /// The longest time for which proposals are held back. Over very slow links, many of them time out anyway.
     pub(super) fn drain_time(&self, at: Moment<'_>, longest_wait: Duration) -> Duration {
         let usual = (DRAIN_FACTOR * longest_wait).min(self.usual_drain_max());
-        self.very_slow_round_trip(at).map_or(usual, |round_trip| DRAIN_ROUND_TRIPS * round_trip)
+        let longer = |round_trip: Duration| DRAIN_ROUND_TRIPS * round_trip.min(self.context.request_timeout());
+        self.very_slow_round_trip(at).map_or(usual, longer)
     }
 
     fn usual_drain_max(&self) -> Duration {
