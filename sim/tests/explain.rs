@@ -501,6 +501,28 @@ fn of_two_overlapping_faults_only_the_one_that_still_lasts_is_blamed() {
 }
 
 #[test]
+fn the_checker_of_errors_judges_the_rejection_of_an_unread_watch() {
+    const UNREAD: &str = r#"
+        scn = 2
+        name = "unread"
+        about = "A client opens watches and leaves them unread, while three others use all streams."
+        cluster = { nodes = 1, limits = { watch_streams = 3 } }
+        client = [
+            { id = "a", ops = ["1s watch a for=80s"] },
+            { id = "b", ops = ["1s watch b for=80s"] },
+            { id = "c", ops = ["1s watch c for=80s"] },
+        ]
+        run = { for = "60s" }
+        step = [{ at = "2s", do = "misbehave", how = "unread", repeat = { every = "8s", times = 5 } }]
+    "#;
+    for (limit, is_reached) in [("watch_streams = 3", true), ("watch_streams = 100", false)] {
+        let text = sim("run", &UNREAD.replace("watch_streams = 3", limit), &["--seeds=10", "--format=json"]);
+        assert_eq!(text.matches(r#""kind":"pass""#).count(), 10, "{text}");
+        assert_eq!(text.contains("rule rejections: cause of an error"), is_reached, "{text}");
+    }
+}
+
+#[test]
 fn a_wrong_watch_is_explained_by_the_mutant_and_the_last_snapshot_of_its_member() {
     let scenario = r#"
 scn = 1

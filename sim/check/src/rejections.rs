@@ -134,6 +134,7 @@ pub struct Rejections {
     admissions: Admissions,
     /// The member, the stream and the closing time of each watch.
     watches: BTreeMap<WatchKey, (MemberId, StreamId, u64)>,
+    unrecorded_watches: u64,
     /// The member, the sending time, the cost and the member's revision of each operation in flight.
     calls: BTreeMap<OpId, (MemberId, u64, Option<u64>, Revision)>,
     /// The total cost of all requests so far, and the highest cost of one.
@@ -160,6 +161,7 @@ impl Rejections {
             unsteady_since: 0,
             admissions: Admissions::default(),
             watches: BTreeMap::new(),
+            unrecorded_watches: 0,
             calls: BTreeMap::new(),
             costs: (0, 0),
             revisions: BTreeMap::new(),
@@ -250,13 +252,7 @@ impl Rejections {
                 self.costs = (self.costs.0 + cost.unwrap_or(0), self.costs.1.max(cost.unwrap_or(0)));
                 self.calls.insert(op, (member, now, cost, revision));
             }
-            Observation::WatchOpen { watch, stream, member, .. } => {
-                self.watches.insert(watch, (member, stream, u64::MAX));
-                if WATCHES_KEPT < self.watches.len() {
-                    let since = self.lingering_since(now);
-                    self.watches.retain(|_, (.., closed)| since <= *closed);
-                }
-            }
+            Observation::WatchOpen { watch, stream, member, .. } => self.open(now, watch, member, stream),
             Observation::WatchClosed { watch } => self.close(now, watch),
             _ => {}
         }
@@ -267,7 +263,23 @@ impl Rejections {
         self.costs.1 = self.costs.1.max(quota::cost(request).unwrap_or(0));
     }
 
-    fn close(&mut self, now: u64, watch: WatchKey) {
+    /// Counts a watch that is not in the history, on a stream of its own. Its key counts down, and those of the history count up.
+    pub(crate) fn open_unrecorded(&mut self, now: u64, member: MemberId) -> WatchKey {
+        let watch = WatchKey(u64::MAX - self.unrecorded_watches);
+        self.unrecorded_watches += 1;
+        self.open(now, watch, member, StreamId(watch.0));
+        watch
+    }
+
+    fn open(&mut self, now: u64, watch: WatchKey, member: MemberId, stream: StreamId) {
+        self.watches.insert(watch, (member, stream, u64::MAX));
+        if WATCHES_KEPT < self.watches.len() {
+            let since = self.lingering_since(now);
+            self.watches.retain(|_, (.., closed)| since <= *closed);
+        }
+    }
+
+    pub(crate) fn close(&mut self, now: u64, watch: WatchKey) {
         self.watches.entry(watch).and_modify(|(.., closed)| *closed = now.min(*closed));
     }
 

@@ -245,6 +245,16 @@ impl Checkers {
         self.locks.writes.announce(request);
     }
 
+    /// Announces a watch that is not in the history, but counts towards the member's limits. Returns `None` if errors are not checked.
+    pub fn open_unrecorded_watch(&mut self, nanos: u64, member: MemberId) -> Option<WatchKey> {
+        self.rejections.as_mut().map(|rejections| rejections.open_unrecorded(nanos, member))
+    }
+
+    /// Records that the client has closed such a watch.
+    pub fn close_unrecorded_watch(&mut self, nanos: u64, watch: WatchKey) {
+        self.rejections.iter_mut().for_each(|rejections| rejections.close(nanos, watch));
+    }
+
     /// Sets by how much the member's deadline for its recovery moves. See [`crate::catch_up`].
     pub fn extend_recovery(&mut self, member: MemberId, extension: std::time::Duration) {
         self.availability.extend(member, extension.as_nanos() as u64);

@@ -95,3 +95,20 @@ fn a_member_that_becomes_ready_while_it_shuts_down_is_still_shutting_down() {
     assert!(is_justified("server stopped", put(1), &[Observation::Stopping { member: N1 }, ready.clone()]));
     assert!(!is_justified("server stopped", put(1), &[Observation::Stopped { member: N1 }, ready]));
 }
+
+#[test]
+fn a_watch_outside_the_history_counts_towards_the_limit_of_its_member_until_it_is_closed() {
+    for (member, is_closed, is_justified) in [(N1, false, true), (N1, true, false), (N2, false, false)] {
+        let mut checkers = suite::Checkers::new(&suite::Config::default()).unwrap();
+        checkers.check_rejections(LIMITS);
+        let watches = Vec::from_iter((0..LIMITS.watch_streams).map(|_| checkers.open_unrecorded_watch(50, N1)));
+        checkers.open_unrecorded_watch(50, member);
+        if is_closed {
+            checkers.close_unrecorded_watch(60, watches[0].unwrap());
+        }
+        let message = "evenkeel: too many watch streams".into();
+        let error = ClientError { member: N1, sent: 100, rpc: "Watch", request: None, message };
+        checkers.observe(Moment::new(110, 0), Observation::Failed(Box::new(error)));
+        assert_eq!(checkers.violations().is_empty(), is_justified, "{member}, closed: {is_closed}");
+    }
+}

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use evenkeel::env::Clock;
 use evenkeel_check::excuses::Cause;
-use evenkeel_check::rejections::Condition;
+use evenkeel_check::rejections::{ClientError, Condition};
 use evenkeel_check::suite::PROTOCOL;
 use evenkeel_check::{MemberId, Observation};
 use evenkeel_proto::etcdserverpb as pb;
@@ -154,10 +154,16 @@ impl Nemesis {
         let clock = &self.cluster.machine(number).clock;
         let began = clock.monotonic();
         let sent = self.run_log.now();
+        let member = MemberId(number);
+        let nanos = || self.run_log.now().as_nanos() as u64;
+        let mut watches = Vec::new();
         for _ in 0..SLOW_READERS {
-            readers.extend(
-                self.within_timeout(async { SlowReader::start(self.connect(number).await?, below).await }).await,
-            );
+            let announce_watch = || {
+                let now = nanos();
+                watches.extend(self.run_log.lock().oracles.open_unrecorded_watch(now, member));
+            };
+            let start = async { SlowReader::start(self.connect(number).await?, below, announce_watch).await };
+            readers.extend(self.within_timeout(start).await);
         }
         // Another step may have calls that need the memory.
         let machine = self.cluster.machine(number);
@@ -179,14 +185,22 @@ impl Nemesis {
         let may_have_stalled = || began + STALL_TIMEOUT <= clock.monotonic();
         let was_limited = || {
             let age = self.run_log.now() - sent;
-            self.run_log.recent_excuse(Cause::ClientLimit, MemberId(number).into(), age).is_some()
+            self.run_log.recent_excuse(Cause::ClientLimit, member.into(), age).is_some()
         };
-        let endings = readers.into_iter().map(|reader| reader.resume(lacks_memory, may_have_stalled, was_limited));
+        let report_error = |error: RequestError| {
+            let (sent, message) = (sent.as_nanos() as u64, error.text().to_owned());
+            let error = ClientError { member, sent, rpc: "Watch", request: None, message };
+            self.run_log.observe(Observation::Failed(Box::new(error)));
+        };
+        let resume = |reader: SlowReader| reader.resume(lacks_memory, may_have_stalled, was_limited, report_error);
+        let endings = readers.into_iter().map(resume);
         let wrong = tokio::select! {
             biased;
             endings = join_all(endings) => endings.into_iter().flatten().next(),
             is_overdue = self.request_is_overdue() => is_overdue.then(|| "does not complete a call that is read again".into()),
         };
+        let now = nanos();
+        watches.into_iter().for_each(|watch| self.run_log.lock().oracles.close_unrecorded_watch(now, watch));
         if !self.is_quiesced() {
             self.fault_ended();
         }

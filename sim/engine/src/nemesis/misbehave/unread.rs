@@ -134,13 +134,16 @@ pub struct SlowReader {
 
 impl SlowReader {
     /// Starts some calls. Their responses stop before a message, inside a message, or when the socket is full.
-    pub async fn start(mut peer: Peer, below: Below<'_>) -> Option<SlowReader> {
+    pub async fn start(mut peer: Peer, below: Below<'_>, mut announce_watch: impl FnMut()) -> Option<SlowReader> {
         peer.greet(&[(INITIAL_WINDOW_SIZE, [0, 100, 100, OPEN_WINDOW][below(4) as usize])]).await?;
         peer.send([window_update(0, OPEN_WINDOW)]).await?;
         let mut calls = BTreeMap::new();
         for call in 0..=below(CALLS_MAX) as u32 {
             let stream = 2 * call + 1;
             let kind = Kind::draw(below);
+            if kind == Kind::Watch {
+                announce_watch();
+            }
             peer.send(kind.frames(stream)).await?;
             calls.insert(stream, (kind, Vec::new()));
         }
@@ -149,12 +152,13 @@ impl SlowReader {
 
     /// Reads until the connection has ended, or all calls except for watches have. Returns a description of a wrong ending.
     /// `may_have_stalled` tells whether the calls are old enough to count as stalled, and `was_limited` whether the member has
-    /// had a limit on clients since they began.
+    /// had a limit on clients since they began. `report_error` passes a watch's rejection on to the checker of errors.
     pub async fn resume(
         mut self,
         lacks_memory: bool,
         may_have_stalled: impl Fn() -> bool,
         was_limited: impl Fn() -> bool,
+        report_error: impl Fn(RequestError),
     ) -> Option<String> {
         // A deadline that expires in the middle of a message ends the call in the same ways.
         let has_deadline = self.calls.values().any(|(kind, _)| *kind == Kind::RangeWithDeadline);
@@ -186,8 +190,14 @@ impl SlowReader {
                     let may_abort = may_abort || !is_aborted;
                     let is_learner = self.peer.says(RequestError::NotSupportedForLearner.text());
                     let is_limited = self.peer.says(RequestError::TooManyRequests.text()) && was_limited();
+                    let lacks_streams =
+                        *kind == Kind::Watch && self.peer.says(RequestError::TooManyWatchStreams.text());
+                    if lacks_streams {
+                        report_error(RequestError::TooManyWatchStreams);
+                    }
+                    let is_exhausted = is_limited || lacks_streams;
                     let refusal =
-                        is_learner.then_some(FAILED_PRECONDITION).or(is_limited.then_some(RESOURCE_EXHAUSTED));
+                        is_learner.then_some(FAILED_PRECONDITION).or(is_exhausted.then_some(RESOURCE_EXHAUSTED));
                     let checked = kind.check(status, body, may_abort, refusal);
                     checked.err().map(|why| format!("the status {status}, {why}"))
                 }
