@@ -65,6 +65,14 @@ macro_rules! before_fixes { ($($first:tt)*) => { crate::known::after_known_bugs!
         "a leader that cannot commit stays, because it takes a voter for dead that only its followers reach";
     VerySlowLeaderStays = 296, "very-slow-leader-stays", Own,
         "a leader whose round trips take many seconds stays, because it blames its own load, and its surveys never finish";
+    SmallSnapshotCountsAsLoad = 297, "small-snapshot-counts-as-load", Own,
+        "a leader with slow links stays, because it takes any Raft snapshot for a load that fills them";
+    VerySlowDrainIsShort = 298, "very-slow-drain-is-short", Own,
+        "a busy leader whose round trips take seconds stays, because its followers cannot catch up while it holds proposals back";
+    VerySlowSurveyIsShort = 299, "very-slow-survey-is-short", Own,
+        "a leader whose round trips exceed the request timeout stays, because its surveys end before the reports arrive";
+    RecoveredLinksMoveLeader = 300, "recovered-links-move-leader", Own,
+        "a leader hands over for slow links, although the voters have measured theirs only after a shared fault";
     BenignSmallBatches = 54, "benign-small-batches", Benign,
         "a group commit omits the one pending write that is queued behind it";
     BenignExtraHeartbeat = 55, "benign-extra-heartbeat", Benign,

@@ -67,6 +67,7 @@ pub struct Transfers {
     running: Mutex<BTreeMap<NodeId, Running>>,
     pace: RateLimiter,
     news: AtomicU64,
+    delivered_bytes: AtomicU64,
 }
 
 struct Running {
@@ -86,6 +87,7 @@ impl Transfers {
             running: Mutex::default(),
             pace: RateLimiter::default(),
             news: AtomicU64::new(0),
+            delivered_bytes: AtomicU64::new(0),
         })
     }
 
@@ -146,6 +148,11 @@ impl Transfers {
     /// The number of acknowledgments that have reported progress.
     pub fn news(&self) -> u64 {
         self.news.load(Ordering::Relaxed)
+    }
+
+    /// The number of bytes that receivers have acknowledged.
+    pub(crate) fn delivered_bytes(&self) -> u64 {
+        self.delivered_bytes.load(Ordering::Relaxed)
     }
 
     /// The snapshot index of the running transfer to `to`, if the Raft log still has all entries after that index.
@@ -383,8 +390,11 @@ impl Sender {
             return Err("the receiver has restarted the transfer".into());
         }
         let now = self.context.now();
+        let delivered_before = self.window.delivered_bytes();
         if self.window.acknowledged(ack.received, &ack.held, now) {
             self.heard = now;
+            let delivered = self.window.delivered_bytes() - delivered_before;
+            self.transfers.delivered_bytes.fetch_add(delivered, Ordering::Relaxed);
             self.transfers.news.fetch_add(1, Ordering::Relaxed);
         }
         mutant!(self.context.config.mutants, SnapshotIgnoresRoute =>

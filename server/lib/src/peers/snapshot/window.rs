@@ -151,6 +151,11 @@ impl Window {
         Next::Send { piece: open.piece.clone(), again: 1 < open.sent }
     }
 
+    /// The number of bytes that the receiver has without a gap.
+    pub fn delivered_bytes(&self) -> u64 {
+        self.acknowledged
+    }
+
     /// Processes an acknowledgment: the receiver has all bytes before `received`, and has buffered the chunks at the
     /// offsets in `held`. Acknowledgments of unsent chunks are ignored. Returns whether there was progress.
     pub fn acknowledged(&mut self, received: u64, held: &[u64], now: Duration) -> bool {

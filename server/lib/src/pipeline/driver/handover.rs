@@ -3,22 +3,20 @@
 //! The leader watches for a [`Reason`], [surveys](survey) the other voters, and lets the [rule] compare them. It then transfers its
 //! leadership. If that cannot succeed or has failed, it steps down, provided that another quorum could commit.
 //!
-//! A leader's own load delays its messages too, and would move to its successor. Before a busy leader hands over for slow links, it therefore
-//! holds proposals back until its followers have caught up, and measures the links again.
-//!
-//! That takes about two round trips. A link that merely has too little bandwidth therefore counts as overloaded, unless it is [very slow](very_slow).
-//! Slowness that all members share moves no leader, and neither does a follower that keeps restarting.
+//! Before it hands over for slow links, it [drains](drain) them and measures them again, so that its own [load] moves no leader.
+//! Slowness that all members share moves none either, and neither does a follower that keeps restarting.
 
 mod appointment;
 mod decision;
 mod delays;
+mod drain;
 mod lag;
+mod load;
 mod reason;
 mod rule;
 mod stall;
 mod survey;
 mod unserved;
-mod very_slow;
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
@@ -34,7 +32,7 @@ use evenkeel_raft::{Candidacy, Index, NodeId, Raft, Term, mutant};
 use self::delays::Delays;
 pub(super) use self::reason::SLOW_FOR;
 use self::reason::{Reason, Slowness};
-use self::rule::{FACTOR, View};
+use self::rule::FACTOR;
 use self::stall::Stall;
 use self::survey::{Reports, Survey};
 use self::unserved::Unserved;
@@ -51,9 +49,6 @@ use crate::pipeline::Parts;
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 /// A failed transfer is forgotten after this long without an attempt. On a lossy link, the reasons come and go.
 const EPISODE_GAP: Duration = Duration::from_secs(60);
-/// After its own load has seemed to be the cause, a leader does not hold proposals back again for some time, which
-/// doubles while the overload lasts. The first time is short, because a faulty link can look like load once.
-const OVERLOAD_INTERVALS: RangeInclusive<Duration> = Duration::from_secs(10)..=Duration::from_secs(60);
 
 /// What the driver does about its leadership.
 pub(super) enum Action {
@@ -78,7 +73,7 @@ enum Phase {
     Watching,
     /// If `may_repeat` holds, a second survey may follow, for the voters that have not responded or seem dead.
     Surveying { reason: Reason, survey: Survey, may_repeat: bool },
-    /// Proposals are held back until the followers have stored the `backlog`, and then until they have responded once more.
+    /// Proposals are held back until the followers have stored the `backlog`, if there is one, and then until they have responded once more.
     /// The log may still grow, because the leader's own small entries are never held back.
     Draining { backlog: Option<Index>, until: Duration },
 }
@@ -154,9 +149,7 @@ impl Handover {
             (Body::Heartbeat { round, .. }, _) => {
                 self.leadership.delays.sent_heartbeat(to, *round, || self.context.now())
             }
-            (Body::AppendRequest { entries, .. }, Some(slowness)) => {
-                slowness.sent_bytes += entries.iter().map(|entry| entry.payload.size_bytes() as u64).sum::<u64>();
-            }
+            (Body::AppendRequest { entries, .. }, Some(slowness)) => slowness.load.sent(to, entries),
             _ => {}
         }
     }
@@ -332,6 +325,8 @@ impl Handover {
         // The first attempt does not wait for measurements over such links, because a guess may be enough.
         let is_patient = reason.is_delay() || seeks_hidden_voter && self.leadership.retry.is_some();
         let round_trips = 2 * self.very_slow_round_trip(at).unwrap_or_default();
+        mutant!(context.config.mutants, VerySlowSurveyIsShort,
+            when is_patient && context.request_timeout() < round_trips => let round_trips = Duration::ZERO);
         let timeout = match is_patient {
             true => context.request_timeout().max(round_trips) + 2 * fitness::delay_max(context),
             false if may_repeat => context.config.election_timeout,
@@ -373,8 +368,7 @@ impl Handover {
         let view = self.view(at, reason, assumes);
         let is_allowed =
             reason != Reason::SlowLinks || self.context.config.transfer_slow_leader && self.has_been_slow(at.now);
-        let is_outdated = reason.is_delay() && self.has_just_recovered(at);
-        let action = self.action(at, reason, &view).filter(|_| is_allowed && !is_outdated);
+        let action = self.action(at, reason, &view).filter(|_| is_allowed);
         // After a failed transfer, the missing report may be all that keeps this leader from stepping down.
         let transfers_again = matches!(action, Some(Action::Transfer(_))) && self.leadership.transferee.is_some();
         mutant!(self.context.config.mutants, FailedTransferIgnoresSlowVoter,
@@ -409,22 +403,16 @@ impl Handover {
         if action.is_none() && reason != Reason::StalledReplication {
             self.leadership.slowness = None;
         }
-        let longest_wait = view.longest_wait();
         // Before a transfer that has failed, the links were found to be at fault.
         let is_in_doubt = reason == Reason::SlowLinks && self.leadership.transferee.is_none();
-        if action.is_some() && is_in_doubt && self.may_be_own_fault(at, view) {
-            let until = at.now + self.drain_time(at, longest_wait);
-            self.leadership.phase = Phase::Draining { backlog: Some(at.raft.last_index()), until };
+        if action.is_some()
+            && is_in_doubt
+            && let Some(draining) = self.begin_drain(at, view)
+        {
+            self.leadership.phase = draining;
             return None;
         }
         action.inspect(|action| self.announce(reason, action))
-    }
-
-    /// Whether this leader's own load may explain why another would do better. Load delays heartbeats, but loses none.
-    fn may_be_own_fault(&self, at: Moment<'_>, mut view: View) -> bool {
-        let links = &mut view.voters.get_mut(&view.leader).expect("the leader is a voter").links;
-        links.iter_mut().for_each(|(id, delay)| *delay = self.leadership.delays.typical_loss(*id));
-        self.may_be_overloaded(at) && view.successors().is_empty()
     }
 
     fn retry_interval(&self, reason: Reason) -> Duration {
@@ -435,31 +423,6 @@ impl Handover {
             Reason::CorruptData | Reason::StalledDisk => RETRY_INTERVAL.min(2 * config.election_timeout),
             _ => RETRY_INTERVAL,
         }
-    }
-
-    fn drain(&mut self, at: Moment<'_>, mut backlog: Option<Index>, until: Duration) -> Option<Action> {
-        let followers = self.responders(at);
-        let stored = at.raft.progress().filter(|(id, _)| followers.contains(id)).map(|(_, it)| it.matched).min();
-        if backlog.is_none() && !followers.iter().any(|id| self.leadership.delays.awaits_recheck(*id, at.now)) {
-            let action = self.action(at, Reason::SlowLinks, &self.view(at, Reason::SlowLinks, false));
-            if let Some(action) = action {
-                self.announce(Reason::SlowLinks, &action);
-                return Some(action);
-            }
-        } else if at.now < until {
-            if backlog.take_if(|last| Some(*last) <= stored).is_some() {
-                self.leadership.delays.recheck();
-            }
-            self.leadership.phase = Phase::Draining { backlog, until };
-            return None;
-        }
-        tracing::info!("staying as leader: its own load may be what makes its links slow");
-        let Leadership { overloaded_until, overload_interval, slowness, .. } = &mut self.leadership;
-        let (shortest, longest) = OVERLOAD_INTERVALS.into_inner();
-        let has_lasted = at.now < *overloaded_until + longest;
-        *overload_interval = if has_lasted { (2 * *overload_interval).clamp(shortest, longest) } else { shortest };
-        (*overloaded_until, *slowness) = (at.now + *overload_interval, None);
-        None
     }
 
     fn announce(&mut self, reason: Reason, action: &Action) {

@@ -28,16 +28,12 @@ impl Handover {
         // A responder whose report is missing still has clients, but cannot be the successor.
         let unreported = self.responders(at).into_iter().filter(|_| reason.is_delay()).map(|id| (id, unfit(false)));
         // Without relaying, a voter that only others reach seems dead, although it would complete their quorum.
-        let hidden = reported.iter().flat_map(|(_, voter)| &voter.reaches).copied();
+        let hidden = reported.iter().flat_map(|(_, voter)| voter.reached());
         let hidden = Vec::from_iter(hidden.filter(|id| *id != leader && raft.configuration().voters.contains(id)));
         mutant!(config.mutants, LeaderIgnoresHiddenVoter,
             when hidden.iter().any(|id| !reports.contains_key(id)) => let hidden = Vec::new());
         let hidden = hidden.into_iter().map(|id| (id, unfit(true)));
         let mut voters = BTreeMap::from_iter(hidden.chain(unreported).chain(assumed).chain(reported));
-        if !reason.is_delay() {
-            // Any links have been measured only to find hidden voters.
-            voters.values_mut().for_each(|voter| voter.links.clear());
-        }
         let waits_for_disk = |id: &NodeId| reports.get(id).is_some_and(|it| survey::waits_for_disk(it, wanted[id]));
         let unreached = BTreeSet::from_iter(wanted.keys().copied().filter(|id| !waits_for_disk(id)));
 
@@ -78,6 +74,7 @@ impl Handover {
             configuration,
             voters,
             unreached,
+            compares_links: reason.is_delay(),
             tolerated,
             tolerated_by_successor: self.tolerated_by_default(),
             wait_max: fitness::delay_max(&self.context),
@@ -89,8 +86,9 @@ impl Handover {
         let (successors, Leadership { term, transferee, .. }) = (view.successors(), &self.leadership);
         let has_failed = transferee.is_some();
         mutant!(self.context.config.mutants, FailedHandoverIsRepeated, when has_failed => let has_failed = false);
-        let is_too_slow = reason == Reason::StalledReplication || self.very_slow_round_trip(at).is_some();
-        let is_hopeless = has_failed || is_too_slow || successors.is_subset(&view.unreached);
+        // A transfer must end within an election timeout.
+        let would_time_out = reason == Reason::StalledReplication || self.very_slow_round_trip(at).is_some();
+        let is_hopeless = has_failed || would_time_out || successors.is_subset(&view.unreached);
         // A leader that is only short of space still serves well.
         let holds_back = view.voters[&view.leader].condition != Condition::ShortOfSpace || self.has_been_slow(at.now);
         let random = RandomPurpose::Successor.number(self.context.env.seed ^ term.0);

@@ -55,8 +55,6 @@ struct Link {
     responses: u32,
     /// When the last response arrived.
     responded: Option<Duration>,
-    /// The last measured round trip, which no window may include yet.
-    last_round_trip: Duration,
     window: Window,
     /// The delays in the windows with a round trip since [`Delays::begin_period`] and in the one before, the newest first.
     delays: VecDeque<Delay>,
@@ -122,7 +120,6 @@ impl Delays {
         (link.responded, link.responses) = (Some(now), link.responses.saturating_add(1));
         let Some((_, at)) = link.sent.take_if(|(sent, _)| *sent <= round) else { return };
         let round_trip = now.saturating_sub(at);
-        link.last_round_trip = round_trip;
         let (count, sum) = link.window.round_trips;
         link.window.round_trips = (count + 1, sum + round_trip);
         let due = std::mem::take(&mut link.uncounted.0);
@@ -146,11 +143,6 @@ impl Delays {
     /// The part of that which is not due to lost heartbeats.
     pub(super) fn latest_round_trip(&self, to: NodeId) -> Option<Duration> {
         self.links.get(&to)?.delays.front().map(|delay| delay.round_trip)
-    }
-
-    /// Whether the last round trip has been much shorter than those of the period.
-    pub(super) fn has_sped_up(&self, to: NodeId) -> bool {
-        self.links.get(&to).is_some_and(|link| link.is_much_shorter(link.last_round_trip))
     }
 
     /// The delay of the period.

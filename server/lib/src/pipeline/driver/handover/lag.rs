@@ -13,7 +13,8 @@ use std::time::Duration;
 use evenkeel_proto::peer::Appointment;
 use evenkeel_raft::{Index, Raft};
 
-use super::reason::{LIGHT_BYTES_PER_SECOND, SLOW_FOR};
+use super::load::LIGHT_BYTES_PER_SECOND;
+use super::reason::SLOW_FOR;
 
 /// A follower lags after so many late measurements without a timely one.
 const LATE_MAX: u32 = 3;

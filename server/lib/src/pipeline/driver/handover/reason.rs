@@ -9,7 +9,8 @@ use std::time::Duration;
 use evenkeel_raft::{NodeId, mutant};
 
 use super::delays::Delays;
-use super::{Handover, Moment};
+use super::load::Load;
+use super::{Handover, Moment, Phase};
 use crate::leader::fitness;
 use crate::member::space::FreeSpace;
 
@@ -19,8 +20,6 @@ const TOLERATED_MIN: Duration = Duration::from_millis(100);
 pub(in crate::pipeline::driver) const SLOW_FOR: Duration = Duration::from_secs(10);
 /// A disk must be slow for longer, because it has slow spells, and the followers can commit without it meanwhile.
 const SLOW_DISK_FOR: Duration = Duration::from_secs(15);
-/// So little traffic fills no link.
-pub(super) const LIGHT_BYTES_PER_SECOND: u64 = 4 << 10;
 /// A leader that an operator has chosen stays until it is this many times slower than at first.
 const WORSE_FACTOR: u32 = 2;
 
@@ -64,12 +63,10 @@ impl Reason {
 
 /// A period in which the leader has been slow throughout.
 pub(super) struct Slowness {
-    since: Duration,
+    pub since: Duration,
     /// The shortest delay of its disk.
     pub disk_delay: Duration,
-    /// The bytes of the entries that it has sent, and the progress of Raft snapshots when the period began.
-    pub sent_bytes: u64,
-    snapshot_news: u64,
+    pub load: Load,
 }
 
 impl Handover {
@@ -89,6 +86,17 @@ impl Handover {
         ];
         let reason = reasons.into_iter().find_map(|(holds, reason)| holds.then_some(reason)).or(delay);
         reason.filter(|_| 1 < at.raft.configuration().voters.len() || at.raft.configuration().is_joint())
+    }
+
+    /// Over very slow links, a stall comes and goes with each commit. It must not replace the reason of a survey or a drain.
+    pub(super) fn underlying_reason(&self, at: Moment<'_>, reason: Reason) -> Reason {
+        let first = match self.leadership.phase {
+            Phase::Watching => return reason,
+            Phase::Surveying { reason: first, .. } => first,
+            Phase::Draining { .. } => Reason::SlowLinks,
+        };
+        let may_be_symptom = reason == Reason::StalledReplication && first.is_delay();
+        if may_be_symptom && self.very_slow_round_trip(at).is_some() { first } else { reason }
     }
 
     fn delay_reason(&mut self, at: Moment<'_>) -> Option<Reason> {
@@ -117,7 +125,8 @@ impl Handover {
         }
         let slowness = self.leadership.slowness.get_or_insert_with(|| {
             self.leadership.delays.begin_period();
-            Slowness { since: at.now, disk_delay: at.disk_delay, sent_bytes: 0, snapshot_news: self.transfers.news() }
+            let load = Load::new(at.raft, self.transfers.delivered_bytes());
+            Slowness { since: at.now, disk_delay: at.disk_delay, load }
         });
         slowness.disk_delay = at.disk_delay.min(slowness.disk_delay);
         if self.leadership.unserved_since.is_some_and(|since| since + SLOW_FOR <= at.now) {
@@ -132,15 +141,6 @@ impl Handover {
 
     pub(super) fn has_been_slow(&self, now: Duration) -> bool {
         self.leadership.slowness.as_ref().is_some_and(|it| it.since + SLOW_FOR <= now)
-    }
-
-    /// Whether this leader has sent so much that it may have filled its links itself.
-    pub(super) fn may_be_overloaded(&self, at: Moment<'_>) -> bool {
-        self.leadership.slowness.as_ref().is_some_and(|it| {
-            let light = LIGHT_BYTES_PER_SECOND * (at.now - it.since).as_secs();
-            let has_sent_much = light < it.sent_bytes && !self.is_slower_than_its_load(at);
-            has_sent_much || it.snapshot_news != self.transfers.news()
-        })
     }
 
     pub(super) fn tolerated(&self) -> Duration {

@@ -39,8 +39,13 @@ pub(super) struct Voter {
     pub has_stepped_down: bool,
     /// Whether it is known only from the reports of others.
     pub is_hidden: bool,
+}
+
+impl Voter {
     /// The voters to which it has measured a working link.
-    pub reaches: BTreeSet<NodeId>,
+    pub(super) fn reached(&self) -> impl Iterator<Item = NodeId> {
+        self.links.iter().filter(|(_, delay)| **delay != NEVER).map(|(id, _)| *id)
+    }
 }
 
 /// The leader's knowledge of its cluster.
@@ -51,6 +56,8 @@ pub(super) struct View {
     pub voters: BTreeMap<NodeId, Voter>,
     /// The followers that the leader's entries do not reach.
     pub unreached: BTreeSet<NodeId>,
+    /// Whether the followers' links count for their service. Otherwise they have been measured only to find hidden voters.
+    pub compares_links: bool,
     /// A client that waits no longer than this is served well.
     pub tolerated: Duration,
     /// The same limit under a successor, which does not inherit what an operator has accepted for this leader.
@@ -70,8 +77,10 @@ struct Service {
 impl View {
     fn service(&self, leader: NodeId) -> Service {
         let own = &self.voters[&leader];
+        let counts = |from: NodeId| self.compares_links || from == self.leader;
+        let reported = |from: NodeId, to: NodeId| self.voters[&from].links.get(&to).copied().filter(|_| counts(from));
         // Either end may miss a fault, or have a slow clock.
-        let measured = |id: &NodeId| own.links.get(id).max(self.voters[id].links.get(&leader)).copied();
+        let measured = |id: &NodeId| reported(leader, *id).max(reported(*id, leader));
         let link = |id: &NodeId| if *id == leader { Duration::ZERO } else { measured(id).unwrap_or(NEVER) };
         let stored = |id: NodeId| self.voters.get(&id).map_or(NEVER, |it| link(&id).saturating_add(it.disk));
         let is_committed = |time: &Duration| quorum::is_quorum(&self.configuration, |id| stored(id) <= *time);
@@ -163,8 +172,9 @@ impl View {
     /// links are broken and that nothing is relayed.
     fn reaches_electorate(&self, candidate: NodeId) -> bool {
         let own = &self.voters[&candidate];
+        let reached = BTreeSet::from_iter(own.reached());
         let grants =
-            |id| own.reaches.contains(&id) && self.voters.get(&id).is_some_and(|it| it.last_index <= own.last_index);
+            |id| reached.contains(&id) && self.voters.get(&id).is_some_and(|it| it.last_index <= own.last_index);
         quorum::is_quorum(&self.configuration, |id| id == candidate || id != self.leader && grants(id))
     }
 

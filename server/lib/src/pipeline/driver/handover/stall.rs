@@ -15,7 +15,7 @@ use evenkeel_raft::{Index, NodeId, Raft, ReplicationState, mutant};
 use crate::config::Config;
 
 /// If the links to all followers together carry less than this, they are treated as broken.
-const SLOWEST_BYTES_PER_SECOND: usize = 128 << 10;
+pub(super) const SLOWEST_BYTES_PER_SECOND: usize = 128 << 10;
 
 /// The progress of one term's replication. It counts ticks, because the process itself may have been paused.
 #[derive(Default)]
@@ -106,7 +106,7 @@ fn message_bytes(config: &Config, raft: &Raft) -> usize {
 }
 
 /// The time needed to send one message to each of the other members at the slowest supported rate.
-pub(super) fn sending_time(message_bytes: usize, others: usize) -> Duration {
+fn sending_time(message_bytes: usize, others: usize) -> Duration {
     Duration::from_secs((message_bytes * others).div_ceil(SLOWEST_BYTES_PER_SECOND) as u64)
 }
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use evenkeel_proto::peer::answer::Answer;
 use evenkeel_proto::peer::ask::Question;
+use evenkeel_proto::peer::fitness::RoundTrip;
 use evenkeel_proto::peer::{Versions, VersionsTold};
 use evenkeel_raft::{Index, NodeId};
 use futures_util::FutureExt;
@@ -13,7 +14,7 @@ use futures_util::future::{join_all, select_ok};
 use tokio::task::JoinHandle;
 
 use super::reason::SLOW_FOR;
-use super::rule::{Condition, FACTOR, Voter};
+use super::rule::{Condition, FACTOR, NEVER, Voter};
 use crate::error::RequestError;
 use crate::member::Context;
 use crate::peers::rpcs::PeerRpcs;
@@ -83,18 +84,20 @@ pub(super) fn voter(context: &Context, report: &VersionsTold) -> Voter {
         () if !report.has_space => Condition::ShortOfSpace,
         () => Condition::Sound,
     };
-    let links = fitness.round_trips.iter().map(|it| (NodeId(it.peer), Duration::from_micros(it.duration_us)));
-    // A link that fails the test with large requests is reported with the request timeout, even if the peer is dead.
-    let reaches = links.clone().filter(|(_, delay)| *delay < context.request_timeout()).map(|(id, _)| id);
     Voter {
         condition,
         disk,
-        reaches: reaches.collect(),
-        links: links.collect(),
+        links: links(&fitness.round_trips, context.request_timeout()),
         is_hidden: false,
         last_index: report.last_index,
         has_stepped_down: fitness.has_stepped_down,
     }
+}
+
+/// A link that fails the test with large requests is reported with the request timeout, even if the peer is dead.
+fn links(round_trips: &[RoundTrip], request_timeout: Duration) -> BTreeMap<NodeId, Duration> {
+    let delay = |it: &RoundTrip| Some(Duration::from_micros(it.duration_us)).filter(|delay| *delay < request_timeout);
+    round_trips.iter().map(|it| (NodeId(it.peer), delay(it).unwrap_or(NEVER))).collect()
 }
 
 /// Whether a follower that does not acknowledge the entry `wanted` has it, and waits for its disk. An earlier release that reports
@@ -109,4 +112,16 @@ pub(super) fn explains_lag(report: &VersionsTold, lag: Duration) -> bool {
         lag <= WRITES_PER_LAG * Duration::from_micros(it.disk_delay_us)
             || Duration::from_millis(it.uptime_ms) < SLOW_FOR
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_link_that_is_reported_with_the_request_timeout_reaches_nobody() {
+        let reported = [(2, 6_999_999), (3, 7_000_000)].map(|(peer, duration_us)| RoundTrip { peer, duration_us });
+        let voter = Voter { links: links(&reported, Duration::from_secs(7)), ..Voter::default() };
+        assert_eq!(Vec::from_iter(voter.reached()), [NodeId(2)]);
+    }
 }

@@ -18,6 +18,7 @@ fn cluster(size: u64, link: impl Fn(u64, u64) -> u64) -> View {
         configuration: Configuration { voters: ids().collect(), ..Configuration::default() },
         voters: ids().map(voter).collect(),
         unreached: BTreeSet::new(),
+        compares_links: true,
         tolerated: ms(100),
         tolerated_by_successor: ms(100),
         wait_max: ms(3_500),
@@ -173,11 +174,12 @@ fn the_successor_can_win_and_is_beyond_the_fault_if_possible() {
 
 #[test]
 fn a_hidden_voter_counts_only_for_a_successor_that_reaches_a_whole_quorum() {
-    let mut view = View { unreached: [2, 3, 4].map(NodeId).into(), ..cluster(4, |_, _| 1) };
+    let mut view = View { unreached: [2, 3, 4].map(NodeId).into(), compares_links: false, ..cluster(4, |_, _| 1) };
     voter(&mut view, 1).condition = Condition::Unfit;
     *voter(&mut view, 2) = Voter { condition: Condition::Unfit, is_hidden: true, ..Voter::default() };
     for (reached, expected) in [(&[2][..], None), (&[4], None), (&[1, 2], None), (&[2, 4], Some(NodeId(3)))] {
-        voter(&mut view, 3).reaches = reached.iter().copied().map(NodeId).collect();
+        let link = |id| (NodeId(id), if reached.contains(&id) { ms(1) } else { NEVER });
+        voter(&mut view, 3).links = [1, 2, 4].map(link).into();
         assert_eq!(view.electable(&view.successors(), 0), expected, "n3 reaches {reached:?}");
     }
 }
