@@ -24,6 +24,9 @@
 //!
 //! Every member that reaches a quorum through at most three others keeps serving. Requests that were on a link when it
 //! broke may time out. A slow link is bypassed only if it delivers no heartbeat for half an election timeout.
+//!
+//! Relayed entries and snapshot chunks share a connection with the relay's own entries, in the order of sending. While a relayed
+//! member catches up, a commit that needs the relay therefore waits until the link has carried the data in flight.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
