@@ -73,6 +73,8 @@ macro_rules! before_fixes { ($($first:tt)*) => { crate::known::after_known_bugs!
         "a leader whose round trips exceed the request timeout stays, because its surveys end before the reports arrive";
     RecoveredLinksMoveLeader = 300, "recovered-links-move-leader", Own,
         "a leader hands over for slow links, although the voters have measured theirs only after a shared fault";
+    ChanceLossMovesLeader = 301, "chance-loss-moves-leader", Own,
+        "a leader hands over because one of its links has lost a few heartbeats, although all links lose as many";
     BenignSmallBatches = 54, "benign-small-batches", Benign,
         "a group commit omits the one pending write that is queued behind it";
     BenignExtraHeartbeat = 55, "benign-extra-heartbeat", Benign,

@@ -73,9 +73,11 @@ enum Phase {
     Watching,
     /// If `may_repeat` holds, a second survey may follow, for the voters that have not responded or seem dead.
     Surveying { reason: Reason, survey: Survey, may_repeat: bool },
-    /// Proposals are held back until the followers have stored the `backlog`, if there is one, and then until they have responded once more.
+    /// Proposals are held back until the followers have stored the `backlog`, and then until they have responded once more.
     /// The log may still grow, because the leader's own small entries are never held back.
     Draining { backlog: Option<Index>, until: Duration },
+    /// That last response is awaited without holding proposals back.
+    Rechecking,
 }
 
 /// The state of one term as the leader.
@@ -213,6 +215,7 @@ impl Handover {
             (Phase::Draining { backlog, until }, _) if reason.is_none_or(Reason::is_delay) => {
                 return self.drain(at, backlog, until);
             }
+            (Phase::Rechecking, _) if reason.is_none_or(Reason::is_delay) => return self.conclude_recheck(at),
             (_, reason) => {
                 self.leadership.reports.clear();
                 self.survey(at, reason?, true);
@@ -407,9 +410,9 @@ impl Handover {
         let is_in_doubt = reason == Reason::SlowLinks && self.leadership.transferee.is_none();
         if action.is_some()
             && is_in_doubt
-            && let Some(draining) = self.begin_drain(at, view)
+            && let Some(phase) = self.begin_recheck(at, view)
         {
-            self.leadership.phase = draining;
+            self.leadership.phase = phase;
             return None;
         }
         action.inspect(|action| self.announce(reason, action))

@@ -18,7 +18,7 @@ impl Handover {
         let config = &self.context.config;
         let raft = at.raft;
         let leader = NodeId(self.context.ids.member);
-        let Leadership { reports, delays, stall, .. } = &self.leadership;
+        let Leadership { reports, stall, .. } = &self.leadership;
         let followers = self.followers(at);
         let wanted = stall.wanted(config, raft);
         let assumed = raft.progress().filter(|(id, _)| assumes && followers.contains(id));
@@ -61,7 +61,7 @@ impl Handover {
         let link = |id: &NodeId| match () {
             () if is_unserved(*id) => Some(NEVER),
             () if has_restarted(*id) => Some(Duration::ZERO),
-            () => delays.typical(*id),
+            () => self.link_delay(*id),
         };
         let responders = self.responders(at);
         let links = responders.iter().filter_map(|id| Some((*id, link(id)?))).collect();
@@ -80,6 +80,14 @@ impl Handover {
             wait_max: fitness::delay_max(&self.context),
             mutants: config.mutants,
         }
+    }
+
+    fn link_delay(&self, to: NodeId) -> Option<Duration> {
+        let delays = &self.leadership.delays;
+        let proven = delays.proven(to, self.context.request_timeout());
+        mutant!(self.context.config.mutants, ChanceLossMovesLeader,
+            when proven != delays.typical(to) => return delays.typical(to));
+        proven
     }
 
     pub(super) fn action(&self, at: Moment<'_>, reason: Reason, view: &View) -> Option<Action> {

@@ -3,6 +3,9 @@
 //! A link's delay is the mean round-trip time of the heartbeats in a window, plus a share of the request timeout for those that were
 //! lost. That is how long a request takes on average. The median window of a period counts, so that neither a hiccup
 //! nor one lucky window does.
+//!
+//! If all links lose a few messages, some link is unlucky in most windows of some period. A comparison with other voters therefore
+//! counts only the loss that the whole period proves.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -15,6 +18,8 @@ use super::rule::FACTOR;
 const WINDOW: Duration = Duration::from_secs(2);
 /// A long period has the delay of its last windows.
 const WINDOWS_MAX: usize = 8;
+/// So many standard deviations of the number of lost heartbeats may be chance. One is about the square root of that number.
+const DEVIATIONS: u32 = 2;
 
 /// The delays of one term's links.
 #[derive(Default)]
@@ -28,6 +33,8 @@ pub(super) struct Delays {
 struct Delay {
     round_trip: Duration,
     loss: Duration,
+    /// The measurements from which they come.
+    window: Window,
 }
 
 impl Delay {
@@ -36,7 +43,7 @@ impl Delay {
     }
 }
 
-#[derive(Default)]
+#[derive(Clone, Copy, Default)]
 struct Window {
     /// The heartbeats whose responses were due, and how many more of them were missing at the end than at the beginning.
     heartbeats: u32,
@@ -75,8 +82,7 @@ impl Link {
         let Window { heartbeats, lost, round_trips: (count @ 1.., sum) } = self.window else { return };
         let loss = request_timeout * lost.max(0).unsigned_abs() / heartbeats.max(1);
         self.delays.truncate(WINDOWS_MAX - 1);
-        self.delays.push_front(Delay { round_trip: sum / count, loss });
-        self.window = Window::default();
+        self.delays.push_front(Delay { round_trip: sum / count, loss, window: std::mem::take(&mut self.window) });
     }
 
     fn typical(&self) -> Option<Delay> {
@@ -84,6 +90,14 @@ impl Link {
         delays.sort_unstable_by_key(|it| it.total());
         let median = *delays.get(delays.len().checked_sub(1)? / 2)?;
         Some(if let Recheck::Shorter(round_trip) = self.recheck { Delay { round_trip, ..median } } else { median })
+    }
+
+    fn proven(&self, request_timeout: Duration) -> Option<Delay> {
+        let heartbeats: u32 = self.delays.iter().map(|delay| delay.window.heartbeats).sum();
+        let lost = self.delays.iter().map(|delay| delay.window.lost).sum::<i32>().max(0).unsigned_abs();
+        let by_chance = (DEVIATIONS.pow(2) * lost).isqrt();
+        let loss = request_timeout * lost.saturating_sub(by_chance) / heartbeats.max(1);
+        self.typical().map(|typical| Delay { loss: loss.min(typical.loss), ..typical })
     }
 
     fn begin_period(&mut self) {
@@ -150,9 +164,14 @@ impl Delays {
         self.links.get(&to)?.typical().map(Delay::total)
     }
 
+    /// The same without the loss that may be chance.
+    pub(super) fn proven(&self, to: NodeId, request_timeout: Duration) -> Option<Duration> {
+        self.links.get(&to)?.proven(request_timeout).map(Delay::total)
+    }
+
     /// The part of that which is due to lost heartbeats.
-    pub(super) fn typical_loss(&self, to: NodeId) -> Duration {
-        self.links.get(&to).and_then(Link::typical).map_or(Duration::ZERO, |delay| delay.loss)
+    pub(super) fn proven_loss(&self, to: NodeId, request_timeout: Duration) -> Duration {
+        self.links.get(&to).and_then(|link| link.proven(request_timeout)).map_or(Duration::ZERO, |delay| delay.loss)
     }
 
     pub(super) fn begin_period(&mut self) {
@@ -184,8 +203,8 @@ mod tests {
 
     const FOLLOWER: NodeId = NodeId(2);
 
-    /// The typical delay in milliseconds after 10 s of heartbeats. `response` gives each one's round trip, unless it is lost.
-    fn typical(response: impl Fn(u64) -> Option<u64>) -> u128 {
+    /// The delays after 10 s of heartbeats. `response` gives each one's round trip in milliseconds, unless it is lost.
+    fn measure(response: impl Fn(u64) -> Option<u64>) -> Delays {
         let mut delays = Delays::default();
         let ms = Duration::from_millis;
         for round in 0..=100 {
@@ -195,7 +214,21 @@ mod tests {
                 delays.received_response(FOLLOWER, Round(round), ms(100 * round + round_trip));
             }
         }
-        delays.typical(FOLLOWER).unwrap().as_millis()
+        delays
+    }
+
+    fn typical(response: impl Fn(u64) -> Option<u64>) -> u128 {
+        measure(response).typical(FOLLOWER).unwrap().as_millis()
+    }
+
+    #[test]
+    fn a_few_lost_heartbeats_prove_little_and_many_prove_most_of_their_loss() {
+        for (every, typical_min, proven) in [(20, 300, 10..100), (10, 700, 250..350), (2, 3_000, 2_400..2_700)] {
+            let delays = measure(|round| (round % every != 1).then_some(10));
+            assert!(typical_min < delays.typical(FOLLOWER).unwrap().as_millis(), "one in {every}");
+            let millis = delays.proven(FOLLOWER, Duration::from_secs(7)).unwrap().as_millis();
+            assert!(proven.contains(&millis), "one in {every}: {millis} ms");
+        }
     }
 
     #[test]

@@ -15,7 +15,7 @@ use super::{Action, Handover, Leadership, Moment, Phase};
 
 /// A drain lasts for at most this many times as long as a write takes,
 const WRITES_MAX: u32 = 6;
-/// or for so many very slow round trips, each of which counts with at most the request timeout.
+/// or, if every quorum is very slow, for so many of the longest round trips, each of which counts with at most the request timeout.
 const ROUND_TRIPS_MAX: u32 = 3;
 /// After its own load has seemed to be the cause, a leader does not hold proposals back again for some time, which
 /// doubles while the overload lasts. The first time is short, because a faulty link can look like load once.
@@ -48,48 +48,71 @@ impl Handover {
         very_slow
     }
 
-    /// Begins a drain, unless lost heartbeats alone justify the handover. Load delays heartbeats, but loses none.
-    pub(super) fn begin_drain(&mut self, at: Moment<'_>, mut view: View) -> Option<Phase> {
+    /// Begins the last measurement, unless lost heartbeats alone justify the handover. Load delays heartbeats, but loses none.
+    pub(super) fn begin_recheck(&mut self, at: Moment<'_>, mut view: View) -> Option<Phase> {
         let longest_wait = view.longest_wait();
+        let request_timeout = self.context.request_timeout();
         let links = &mut view.voters.get_mut(&view.leader).expect("the leader is a voter").links;
-        links.iter_mut().for_each(|(id, delay)| *delay = self.leadership.delays.typical_loss(*id));
+        links.iter_mut().for_each(|(id, delay)| *delay = self.leadership.delays.proven_loss(*id, request_timeout));
         if !view.successors().is_empty() {
             return None;
         }
-        let backlog = self.may_be_overloaded(at).then(|| at.raft.last_index());
-        mutant!(self.context.config.mutants, RecoveredLinksMoveLeader, when backlog.is_none() => return None);
-        if backlog.is_none() {
+        if !self.may_be_overloaded(at) {
+            mutant!(self.context.config.mutants, RecoveredLinksMoveLeader => return None);
             self.leadership.delays.recheck();
+            return Some(Phase::Rechecking);
         }
-        let round_trip = self.very_slow_round_trip(at);
+        let round_trips = self.responders(at).into_iter().filter_map(|id| self.leadership.delays.latest_round_trip(id));
+        let round_trip = self.very_slow_round_trip(at).and(round_trips.max());
         mutant!(self.context.config.mutants, VerySlowDrainIsShort, when round_trip.is_some() => let round_trip = None);
-        let until = at.now + time_max(longest_wait, round_trip, self.context.request_timeout());
-        Some(Phase::Draining { backlog, until })
+        let until = at.now + time_max(longest_wait, round_trip, request_timeout);
+        Some(Phase::Draining { backlog: Some(at.raft.last_index()), until })
     }
 
     pub(super) fn drain(&mut self, at: Moment<'_>, mut backlog: Option<Index>, until: Duration) -> Option<Action> {
-        let followers = self.responders(at);
-        let stored = at.raft.progress().filter(|(id, _)| followers.contains(id)).map(|(_, it)| it.matched).min();
-        if backlog.is_none() && !followers.iter().any(|id| self.leadership.delays.awaits_recheck(*id, at.now)) {
-            let action = self.action(at, Reason::SlowLinks, &self.view(at, Reason::SlowLinks, false));
-            if let Some(action) = action {
-                self.announce(Reason::SlowLinks, &action);
-                return Some(action);
-            }
-        } else if at.now < until {
-            if backlog.take_if(|last| Some(*last) <= stored).is_some() {
-                self.leadership.delays.recheck();
-            }
-            self.leadership.phase = Phase::Draining { backlog, until };
+        let is_over = until <= at.now;
+        if backlog.is_none() && (is_over || !self.awaits_recheck(at)) {
+            return self.conclude_recheck(at);
+        }
+        if is_over {
+            self.stay(at);
             return None;
         }
+        let followers = self.responders(at);
+        let stored = at.raft.progress().filter(|(id, _)| followers.contains(id)).map(|(_, it)| it.matched).min();
+        if backlog.take_if(|last| Some(*last) <= stored).is_some() {
+            self.leadership.delays.recheck();
+        }
+        self.leadership.phase = Phase::Draining { backlog, until };
+        None
+    }
+
+    /// This holds for at most a third of the longest typical round trip.
+    fn awaits_recheck(&self, at: Moment<'_>) -> bool {
+        self.responders(at).into_iter().any(|id| self.leadership.delays.awaits_recheck(id, at.now))
+    }
+
+    /// Decides once the last measurement is complete.
+    pub(super) fn conclude_recheck(&mut self, at: Moment<'_>) -> Option<Action> {
+        if self.awaits_recheck(at) {
+            self.leadership.phase = Phase::Rechecking;
+            return None;
+        }
+        let action = self.action(at, Reason::SlowLinks, &self.view(at, Reason::SlowLinks, false));
+        match &action {
+            Some(action) => self.announce(Reason::SlowLinks, action),
+            None => self.stay(at),
+        }
+        action
+    }
+
+    fn stay(&mut self, at: Moment<'_>) {
         tracing::info!("staying as leader: its own load or a passing fault may be what has made its links slow");
         let Leadership { overloaded_until, overload_interval, slowness, .. } = &mut self.leadership;
         let (shortest, longest) = OVERLOAD_INTERVALS.into_inner();
         let has_lasted = at.now < *overloaded_until + longest;
         *overload_interval = if has_lasted { (2 * *overload_interval).clamp(shortest, longest) } else { shortest };
         (*overloaded_until, *slowness) = (at.now + *overload_interval, None);
-        None
     }
 }
 

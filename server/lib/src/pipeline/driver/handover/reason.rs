@@ -93,7 +93,7 @@ impl Handover {
         let first = match self.leadership.phase {
             Phase::Watching => return reason,
             Phase::Surveying { reason: first, .. } => first,
-            Phase::Draining { .. } => Reason::SlowLinks,
+            Phase::Draining { .. } | Phase::Rechecking => Reason::SlowLinks,
         };
         let may_be_symptom = reason == Reason::StalledReplication && first.is_delay();
         if may_be_symptom && self.very_slow_round_trip(at).is_some() { first } else { reason }
