@@ -107,6 +107,11 @@ impl Inspector {
         self.context.space.room() != crate::member::space::FreeSpace::Enough
     }
 
+    /// Whether the member rejects writes, because it has found its own disk or those of a quorum full.
+    pub fn refuses_writes(&self) -> bool {
+        self.context.space.refuses_writes()
+    }
+
     /// Whether the member has not yet confirmed that it has caught up since its disk was full.
     pub fn is_behind(&self) -> bool {
         self.context.space.is_behind()

@@ -22,6 +22,9 @@ pub(super) struct Affected {
     active: BTreeMap<u64, u64>,
     /// When each member was last affected.
     last: BTreeMap<u64, Duration>,
+    /// What each member's own clock showed when a disk was last full.
+    #[cfg(madsim)]
+    last_full_disk: BTreeMap<u64, Duration>,
 }
 
 impl Affected {
@@ -68,7 +71,10 @@ impl Nemesis {
         let since = affected.healthy_since(self.cluster.leader(), &self.cluster.names().voters());
         self.run_log.excuse(Cause::Fault, Scope::Cluster, since);
         #[cfg(madsim)]
-        self.follow_members();
+        {
+            self.follow_members();
+            self.follow_space_errors(&mut affected.last_full_disk);
+        }
     }
 
     /// Records a fault that is over at once.
@@ -104,6 +110,27 @@ impl Nemesis {
             };
             if is_active(Cause::Corruption) && is_intact() {
                 self.run_log.end_excuse(Cause::Corruption, scope);
+            }
+        }
+    }
+
+    /// A member has a limited time to stop rejecting writes after a full disk. That time passes on its own clock, so the excuse
+    /// ends as much later as that clock has fallen behind.
+    #[cfg(madsim)]
+    fn follow_space_errors(&self, last_full_disk: &mut BTreeMap<u64, Duration>) {
+        use evenkeel::env::Clock;
+
+        use crate::cluster::simulated::resources::inspector;
+        let is_any_full = self.run_log.recent_excuse(Cause::FullDisk, Scope::Cluster, Duration::ZERO).is_some();
+        for machine in self.cluster.members() {
+            if is_any_full {
+                last_full_disk.insert(machine.number, machine.clock.monotonic());
+            } else if let Some(last) = last_full_disk.get(&machine.number)
+                && let Some(passed) = machine.clock.monotonic().checked_sub(*last)
+                && inspector(machine).is_some_and(|inspector| inspector.refuses_writes())
+            {
+                let end = self.run_log.now().saturating_sub(passed);
+                self.run_log.excuse(Cause::FullDisk, MemberId(machine.number).into(), end);
             }
         }
     }
