@@ -4,7 +4,7 @@ use evenkeel_proto::peer::Appointment;
 use evenkeel_proto::peer::ask::Question;
 use evenkeel_raft::{NodeId, Term, mutant};
 
-use super::{Handover, Leadership};
+use super::{Handover, Leadership, SLOW_FOR};
 use crate::peers::rpcs;
 
 /// After a leader has stepped down, its appointments hold for so many election timeouts, because an election can take several terms.
@@ -20,16 +20,26 @@ impl Handover {
 
     /// Tells the successor what it must put up with. `is_requested` means that an operator has chosen it.
     pub(in crate::pipeline::driver) fn appoint(&self, to: NodeId, is_requested: bool) {
-        // An operator may return leadership to the member whose links are at fault, which must not inherit its own verdict.
-        let Leadership { unserved, .. } = &self.leadership;
-        let is_passed_on = |id: &NodeId| {
-            let is_passed_on = !is_requested || unserved.loses_messages(*id, 1);
-            mutant!(self.context.config.mutants, UnservedFollowerIsHandedBack, when !is_passed_on => return true);
-            is_passed_on
-        };
-        let unserved = unserved.all().filter(is_passed_on).map(|id| id.0).collect();
+        let unserved = self.leadership.unserved.all().filter(|id| self.is_passed_on(*id, is_requested));
+        let unserved = unserved.map(|id| id.0).collect();
         let appointment = Appointment { term: self.leadership.term.0, is_requested, unserved };
         rpcs::notify(&self.context, to, Question::Appointment(appointment));
+    }
+
+    /// Whether the successor inherits a follower that seems unserved, and so never hands over for it before it has served it.
+    fn is_passed_on(&self, id: NodeId, is_requested: bool) -> bool {
+        let Leadership { unserved, unserved_since, .. } = &self.leadership;
+        let is_inherited = !unserved.loses_messages(id, 1);
+        if is_inherited {
+            // An operator may return leadership to the member whose links are at fault, which must not inherit its own verdict.
+            mutant!(self.context.config.mutants, UnservedFollowerIsHandedBack, when is_requested => return true);
+            return !is_requested;
+        }
+        // A follower that is down, or behind for a moment, says nothing about the links.
+        let has_lasted = unserved_since.is_some_and(|since| SLOW_FOR <= self.context.since(since));
+        let is_confirmed = has_lasted && self.is_unserved(id);
+        mutant!(self.context.config.mutants, BriefLagIsInherited, when !is_confirmed => return true);
+        is_confirmed
     }
 
     /// Any voter may win the election after a leader steps down, so the others get the grace period for lags too.

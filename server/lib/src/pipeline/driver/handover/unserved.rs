@@ -121,7 +121,7 @@ impl Unserved {
         })
     }
 
-    /// The followers that a successor inherits.
+    /// The followers that seem unserved, including the inherited ones.
     pub(super) fn all(&self) -> impl Iterator<Item = NodeId> {
         self.followers
             .iter()
