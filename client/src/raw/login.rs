@@ -95,6 +95,8 @@ impl Channel {
         let token: Arc<str> = match answer.and_then(|(_, answer)| decode::<pb::AuthenticateResponse>(answer)) {
             Ok(answer) => answer.token.into(),
             Err(error) if error.message() == "etcdserver: authentication is not enabled" => "".into(),
+            // A member gives up if the user keeps changing while it checks the password. The next login may succeed.
+            Err(error) if error.is_about_the_token() => return Err(Error::Unavailable(error.into())),
             // A login is exempt from the quota, so this error means that a disk is full for now. It must not end a watch.
             Err(error) if error.is_transient() || error.message() == "etcdserver: mvcc: database space exceeded" => {
                 return Err(Error::Unavailable(error.into()));
