@@ -195,7 +195,7 @@ fn congest(draft: &mut Draft, frame: &Frame, choices: &mut Choices) {
     let from_ms = (8.0 * frame.election_ms).floor();
     let transfer_ms = frame.election_ms * choices.log("congested/transfer", 2.5, 5.0);
     let until_ms = (from_ms + 3.0 * transfer_ms).floor();
-    // The server treats a link as broken if it carries less than 128 KiB per second.
+    // The server treats a link as broken if it carries less than 64 KiB per second.
     let size = choices.log_int("congested/size", 1 << 20, VALUE_BYTES.1);
     let step = Table::step(from_ms, Verb::Slow).with("link", one_way(All, All));
     let step = step.with("bandwidth", (size as f64 * 1_000.0 / transfer_ms) as u64);

@@ -13,7 +13,7 @@ use super::{Handover, Moment};
 /// So little traffic fills no link.
 pub(super) const LIGHT_BYTES_PER_SECOND: u64 = 4 << 10;
 /// So little traffic fills no link that counts as working.
-const MODERATE_BYTES_PER_SECOND: u64 = SLOWEST_BYTES_PER_SECOND as u64 / 2;
+const MODERATE_BYTES_PER_SECOND: u64 = SLOWEST_BYTES_PER_SECOND as u64;
 
 /// What a leader's links have had to carry in a period.
 #[derive(Default)]

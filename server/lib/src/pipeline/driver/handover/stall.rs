@@ -5,7 +5,8 @@
 //! symptom, so the timeout grows with the amount of data in flight. Entries that arrive much later queue behind that data, and
 //! must not extend the timeout again and again.
 //!
-//! The timeout is 5 s, plus 1 s for every 128 KiB that is in flight by then.
+//! The timeout is 5 s, plus 1 s for every 64 KiB of the next message. It does not grow with the cluster, because no write
+//! succeeds until it has passed.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,8 +15,8 @@ use evenkeel_raft::{Index, NodeId, Raft, ReplicationState, mutant};
 
 use crate::config::Config;
 
-/// If the links to all followers together carry less than this, they are treated as broken.
-pub(super) const SLOWEST_BYTES_PER_SECOND: usize = 128 << 10;
+/// A link that carries less than this is treated as broken.
+pub(super) const SLOWEST_BYTES_PER_SECOND: usize = 64 << 10;
 
 /// The progress of one term's replication. It counts ticks, because the process itself may have been paused.
 #[derive(Default)]
@@ -64,7 +65,7 @@ impl Stall {
 
     /// Whether Raft snapshots have made no progress for the timeout.
     pub(super) fn has_snapshot_stalled(&self, config: &Config, raft: &Raft) -> bool {
-        let chunk_time = sending_time(config.snapshot_piece_bytes, 1);
+        let chunk_time = sending_time(config.snapshot_piece_bytes);
         self.timeout(config, raft) + chunk_time <= config.heartbeat_interval * self.snapshot_silence.1
     }
 
@@ -91,7 +92,9 @@ impl Stall {
 
     fn timeout(&self, config: &Config, raft: &Raft) -> Duration {
         let message = self.message_bytes.unwrap_or_else(|| message_bytes(config, raft));
-        shortest_timeout(config) + sending_time(message, raft.progress().count())
+        mutant!(config.mutants, StallTimeoutGrowsWithCluster,
+            when 2 < raft.progress().count() => let message = message * raft.progress().count() / 2);
+        shortest_timeout(config) + sending_time(message)
     }
 }
 
@@ -105,9 +108,9 @@ fn message_bytes(config: &Config, raft: &Raft) -> usize {
     raft.uncommitted_bytes().min(next.max(config.limits.append_bytes))
 }
 
-/// The time needed to send one message to each of the other members at the slowest supported rate.
-fn sending_time(message_bytes: usize, others: usize) -> Duration {
-    Duration::from_secs((message_bytes * others).div_ceil(SLOWEST_BYTES_PER_SECOND) as u64)
+/// The time needed to send one message at the slowest supported rate.
+fn sending_time(message_bytes: usize) -> Duration {
+    Duration::from_secs(message_bytes.div_ceil(SLOWEST_BYTES_PER_SECOND) as u64)
 }
 
 /// Whether the next commit waits for a voter that has stored the log up to `matched`. Only entries of the leader's own term
@@ -146,7 +149,7 @@ mod tests {
 
     #[test]
     fn a_large_entry_on_a_slow_link_is_waited_for() {
-        assert_eq!(sending_time(0, 2), Duration::ZERO);
-        assert_eq!(sending_time(1_536 << 10, 2), Duration::from_secs(24));
+        assert_eq!(sending_time(0), Duration::ZERO);
+        assert_eq!(sending_time(1_536 << 10), Duration::from_secs(24));
     }
 }
