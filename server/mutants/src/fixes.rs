@@ -79,6 +79,8 @@ macro_rules! before_fixes { ($($first:tt)*) => { crate::known::after_known_bugs!
         "a leader stays although it cannot serve a follower, because that follower was restarting when this member took over";
     StallTimeoutGrowsWithCluster = 303, "stall-timeout-grows-with-cluster", Own,
         "a leader whose large entry reaches no quorum stays for a minute, because it waits longer for each further follower";
+    OutdatedDiskDelayCounts = 304, "outdated-disk-delay-counts", Own,
+        "a leader stays although it cannot serve a follower, because that follower's last write was slow, long ago";
     BenignSmallBatches = 54, "benign-small-batches", Benign,
         "a group commit omits the one pending write that is queued behind it";
     BenignExtraHeartbeat = 55, "benign-extra-heartbeat", Benign,

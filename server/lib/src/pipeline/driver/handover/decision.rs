@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use evenkeel_raft::{NodeId, mutant, quorum};
+use evenkeel_proto::peer::VersionsTold;
+use evenkeel_raft::{NodeId, Raft, mutant, quorum};
 
 use super::reason::{Reason, SLOW_FOR};
 use super::rule::{Condition, NEVER, View, Voter};
@@ -23,7 +24,7 @@ impl Handover {
         let wanted = stall.wanted(config, raft);
         let assumed = raft.progress().filter(|(id, _)| assumes && followers.contains(id));
         let assumed = assumed.map(|(id, it)| (id, Voter { last_index: it.matched.0, ..Voter::default() }));
-        let reported = Vec::from_iter(reports.iter().map(|(id, report)| (*id, survey::voter(&self.context, report))));
+        let reported = Vec::from_iter(reports.iter().map(|(id, report)| (*id, self.reported_voter(raft, *id, report))));
         let unfit = |is_hidden| Voter { condition: Condition::Unfit, is_hidden, ..Voter::default() };
         // A responder whose report is missing still has clients, but cannot be the successor.
         let unreported = self.responders(at).into_iter().filter(|_| reason.is_delay()).map(|id| (id, unfit(false)));
@@ -80,6 +81,14 @@ impl Handover {
             wait_max: fitness::delay_max(&self.context),
             mutants: config.mutants,
         }
+    }
+
+    fn reported_voter(&self, raft: &Raft, id: NodeId, report: &VersionsTold) -> Voter {
+        let voter = survey::voter(&self.context, report);
+        // A follower that receives no entries writes none, so its last write may show a fault that is long over.
+        let is_outdated = self.is_unserved(id) && report.last_index < raft.committed().0;
+        mutant!(self.context.config.mutants, OutdatedDiskDelayCounts, when is_outdated => return voter);
+        if is_outdated { Voter { disk: Duration::ZERO, ..voter } } else { voter }
     }
 
     fn link_delay(&self, to: NodeId) -> Option<Duration> {
