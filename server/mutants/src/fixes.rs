@@ -81,6 +81,8 @@ macro_rules! before_fixes { ($($first:tt)*) => { crate::known::after_known_bugs!
         "a leader whose large entry reaches no quorum stays for a minute, because it waits longer for each further follower";
     OutdatedDiskDelayCounts = 304, "outdated-disk-delay-counts", Own,
         "a leader stays although it cannot serve a follower, because that follower's last write was slow, long ago";
+    HiddenVoterMovesLeader = 305, "hidden-voter-moves-leader", Own,
+        "leaders keep handing over for a voter that responds to the others' surveys, but to nobody's heartbeats";
     BenignSmallBatches = 54, "benign-small-batches", Benign,
         "a group commit omits the one pending write that is queued behind it";
     BenignExtraHeartbeat = 55, "benign-extra-heartbeat", Benign,

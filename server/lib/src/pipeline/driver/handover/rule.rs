@@ -70,7 +70,7 @@ pub(super) struct View {
 /// How a voter serves as the leader.
 struct Service {
     condition: Condition,
-    /// How long a write takes on each voter, in ascending order.
+    /// How long a write takes on each voter that is not hidden, in ascending order.
     waits: Vec<Duration>,
 }
 
@@ -86,7 +86,12 @@ impl View {
         let is_committed = |time: &Duration| quorum::is_quorum(&self.configuration, |id| stored(id) <= *time);
         let commit = self.voters.keys().map(|id| stored(*id)).filter(is_committed).min().unwrap_or(NEVER);
         let wait = |id| link(id).saturating_add(commit.max(own.disk)).min(self.wait_max);
-        let mut waits = Vec::from_iter(self.voters.keys().map(wait));
+        // No heartbeat has tested the links of a hidden voter. If it responds only to surveys, every other leader would seem better.
+        let is_compared = |id: &&NodeId| {
+            mutant!(self.mutants, HiddenVoterMovesLeader, when self.voters[id].is_hidden => return true);
+            !self.voters[id].is_hidden
+        };
+        let mut waits = Vec::from_iter(self.voters.keys().filter(is_compared).map(wait));
         waits.sort_unstable();
         Service { condition: own.condition, waits }
     }

@@ -173,6 +173,16 @@ fn the_successor_can_win_and_is_beyond_the_fault_if_possible() {
 }
 
 #[test]
+fn a_hidden_voter_speeds_up_a_successors_commits_but_is_no_reason_for_a_handover() {
+    for (link, expected) in [(1, &[][..]), (600, &[3])] {
+        let mut view = cluster(3, |one, _| if one == 1 { link } else { 1 });
+        voter(&mut view, 1).links.remove(&NodeId(2));
+        *voter(&mut view, 2) = Voter { condition: Condition::Unfit, is_hidden: true, ..Voter::default() };
+        assert_eq!(successors(&view), expected, "the leader's only link takes {link} ms");
+    }
+}
+
+#[test]
 fn a_hidden_voter_counts_only_for_a_successor_that_reaches_a_whole_quorum() {
     let mut view = View { unreached: [2, 3, 4].map(NodeId).into(), compares_links: false, ..cluster(4, |_, _| 1) };
     voter(&mut view, 1).condition = Condition::Unfit;
