@@ -123,9 +123,12 @@ impl Nemesis {
         self.ended(id, declined.as_deref());
     }
 
-    /// Counts it as one fault while the members run different programs.
-    fn note_split(&self) {
-        let is_split = self.cluster.is_split() && !self.is_quiesced();
+    /// Counts it as one fault while the members run different programs. One whose addition is unconfirmed may be needed for a
+    /// quorum too. A change of the membership or a power loss can also begin or end that fault, so every poll calls this.
+    pub fn note_split(&self) {
+        let running = self.cluster.machines().iter().filter(|machine| machine.is_meant_to_run());
+        let joining = running.map(|machine| machine.number).filter(|number| self.is_joining(*number));
+        let is_split = self.cluster.is_split(self.cluster.numbers().chain(joining)) && !self.is_quiesced();
         match (self.is_split.swap(is_split, Ordering::Relaxed), is_split) {
             (false, true) => self.fault_started(),
             (true, false) => self.fault_ended(),

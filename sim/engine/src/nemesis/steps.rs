@@ -384,7 +384,7 @@ impl Nemesis {
         }
     }
 
-    fn is_joining(&self, number: u64) -> bool {
+    pub(super) fn is_joining(&self, number: u64) -> bool {
         *self.joining.lock().expect("one thread") == Some(number)
     }
 

@@ -460,6 +460,10 @@ impl Run {
 
     fn poll(&mut self) -> Option<RunFailure> {
         self.cluster.sample_disk();
+        #[cfg(madsim)]
+        if !self.nemesis.is_quiesced() {
+            self.nemesis.note_split();
+        }
         self.nemesis.update_excuses();
         self.extend_deadlines();
         if let Some(broken) = self.judged() {

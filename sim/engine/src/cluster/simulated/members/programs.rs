@@ -32,9 +32,9 @@ impl SimCluster {
         self.programs.lock().expect("one thread").etcd.contains(&number)
     }
 
-    /// Returns whether the members run different programs.
-    pub fn is_split(&self) -> bool {
-        BTreeSet::from_iter(self.numbers().map(|number| self.runs_etcd(number))).len() == 2
+    /// Returns whether these machines run different programs.
+    pub fn is_split(&self, numbers: impl Iterator<Item = u64>) -> bool {
+        BTreeSet::from_iter(numbers.map(|number| self.runs_etcd(number))).len() == 2
     }
 
     /// Keeps the machine from starting while its data is converted. Returns false if that is already the case.
