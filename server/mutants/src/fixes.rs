@@ -83,6 +83,8 @@ macro_rules! before_fixes { ($($first:tt)*) => { crate::known::after_known_bugs!
         "a leader stays although it cannot serve a follower, because that follower's last write was slow, long ago";
     HiddenVoterMovesLeader = 305, "hidden-voter-moves-leader", Own,
         "leaders keep handing over for a voter that responds to the others' surveys, but to nobody's heartbeats";
+    NewSnapshotCountsAsService = 306, "new-snapshot-counts-as-service", Own,
+        "a leader stays although a follower receives no entries, because each Raft snapshot that it begins restarts the wait";
     BenignSmallBatches = 54, "benign-small-batches", Benign,
         "a group commit omits the one pending write that is queued behind it";
     BenignExtraHeartbeat = 55, "benign-extra-heartbeat", Benign,

@@ -35,7 +35,7 @@ use self::reason::{Reason, Slowness};
 use self::rule::FACTOR;
 use self::stall::Stall;
 use self::survey::{Reports, Survey};
-use self::unserved::Unserved;
+use self::unserved::{Snapshots, Unserved};
 use crate::consensus::Consensus;
 use crate::leader::fitness;
 use crate::member::Context;
@@ -190,8 +190,8 @@ impl Handover {
             return None;
         }
         self.leadership.stall.tick(&self.context.config, at.raft, self.transfers.news());
-        let has_snapshot_stalled = self.leadership.stall.has_snapshot_stalled(&self.context.config, at.raft);
-        self.leadership.unserved.tick(at.raft, has_snapshot_stalled);
+        let snapshots = self.snapshots(at.raft);
+        self.leadership.unserved.tick(at.raft, snapshots);
         let is_member = |id: &NodeId| at.raft.progress().any(|(follower, _)| follower == *id);
         self.leadership.delays.tick(at.now, self.context.request_timeout(), is_member);
         self.measure_lags(at.raft);
@@ -222,6 +222,16 @@ impl Handover {
             }
         }
         None
+    }
+
+    fn snapshots(&self, raft: &Raft) -> Snapshots {
+        let (config, stall) = (&self.context.config, &self.leadership.stall);
+        if stall.has_snapshot_stalled(config, raft) {
+            return Snapshots::Stalled;
+        }
+        mutant!(config.mutants, NewSnapshotCountsAsService,
+            when !stall.has_snapshot_advanced() => return Snapshots::Advancing);
+        if stall.has_snapshot_advanced() { Snapshots::Advancing } else { Snapshots::Waiting }
     }
 
     /// Entries may take several times as long as heartbeats. A leader that may stay although it is slow does not measure them.

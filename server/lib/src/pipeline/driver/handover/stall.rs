@@ -63,6 +63,11 @@ impl Stall {
         }
     }
 
+    /// Whether a Raft snapshot has made progress since the last tick at which one was being sent.
+    pub(super) fn has_snapshot_advanced(&self) -> bool {
+        self.snapshot_silence.1 == 0
+    }
+
     /// Whether Raft snapshots have made no progress for the timeout.
     pub(super) fn has_snapshot_stalled(&self, config: &Config, raft: &Raft) -> bool {
         let chunk_time = sending_time(config.snapshot_piece_bytes);

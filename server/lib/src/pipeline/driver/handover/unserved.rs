@@ -16,6 +16,15 @@ use super::lag::{self, Backlog, Lag};
 /// A follower's proposals count as lost once it has reported so many as pending, and none has arrived.
 const PENDING_PROPOSALS_MAX: u32 = 3;
 
+/// The progress of the Raft snapshots at one tick.
+#[derive(Clone, Copy)]
+pub(super) enum Snapshots {
+    Advancing,
+    /// This does not end a follower's starvation, because its link may lose the snapshot just as it has lost the entries.
+    Waiting,
+    Stalled,
+}
+
 /// How well one term's followers are served.
 #[derive(Default)]
 pub(super) struct Unserved {
@@ -54,14 +63,19 @@ impl Unserved {
         Unserved { followers: inherited.map(follower).collect(), grace_period, commits: Lag::default() }
     }
 
-    pub(super) fn tick(&mut self, raft: &Raft, has_snapshot_stalled: bool) {
+    pub(super) fn tick(&mut self, raft: &Raft, snapshots: Snapshots) {
         self.followers.retain(|id, _| raft.progress().any(|(follower, _)| follower == *id));
         for (id, progress) in raft.progress() {
             let follower = self.followers.entry(id).or_insert_with(|| Follower::new(self.grace_period));
             let is_still = std::mem::replace(&mut follower.matched, progress.matched) == progress.matched;
             let is_behind = progress.matched < raft.committed();
-            let is_starved =
-                is_behind && is_still && (progress.state != ReplicationState::Snapshot || has_snapshot_stalled);
+            let is_explained = match snapshots {
+                _ if progress.state != ReplicationState::Snapshot => false,
+                Snapshots::Advancing => true,
+                Snapshots::Waiting => follower.starved_ticks == 0,
+                Snapshots::Stalled => false,
+            };
+            let is_starved = is_behind && is_still && !is_explained;
             follower.starved_ticks = if is_starved { follower.starved_ticks.saturating_add(1) } else { 0 };
             follower.is_inherited.1 &= progress.matched < raft.last_index();
         }
