@@ -187,6 +187,7 @@ fn a_hidden_voter_counts_only_for_a_successor_that_reaches_a_whole_quorum() {
     let mut view = View { unreached: [2, 3, 4].map(NodeId).into(), compares_links: false, ..cluster(4, |_, _| 1) };
     voter(&mut view, 1).condition = Condition::Unfit;
     *voter(&mut view, 2) = Voter { condition: Condition::Unfit, is_hidden: true, ..Voter::default() };
+    voter(&mut view, 4).links.clear();
     for (reached, expected) in [(&[2][..], None), (&[4], None), (&[1, 2], None), (&[2, 4], Some(NodeId(3)))] {
         let link = |id| (NodeId(id), if reached.contains(&id) { ms(1) } else { NEVER });
         voter(&mut view, 3).links = [1, 2, 4].map(link).into();
