@@ -441,6 +441,27 @@ at_end = "watch_stall(watcher) > 900ms && watch_stall(watcher) < 3s"
     );
 }
 
+/// The links are too thin for the writes, which is an outage without a fault.
+#[test]
+fn a_migration_excuses_an_outage_only_while_the_members_run_different_programs() {
+    let to_etcd = "{ at = '3s', do = 'move', node = 'n3', to = 'etcd' }";
+    let back = "{ at = '8s', do = 'move', node = 'n3', to = 'evenkeel' }";
+    for (steps, is_reported) in [(&[][..], true), (&[to_etcd, back], true), (&[to_etcd], false)] {
+        let scenario = format!(
+            "run = {{ for = '40s' }}
+            cluster = {{ nodes = 3, net = {{ bandwidth = 30000 }} }}
+            client = [{{ id = 'w', start = '7s', mix = {{ put = 1 }}, rate = 2, value_size = 100000, timeout = '1s' }}]
+            step = [{}]",
+            steps.join(", ")
+        );
+        let (_, text) = played(&scenario, &["--seed", "0"]);
+        let failure = text.split_once("\n  availability at ").and_then(|(_, rest)| rest.split_once('s'));
+        let seconds = failure.map(|(seconds, _)| seconds.parse::<f64>().expect("a time"));
+        assert!(text.contains("verdict"), "{text}");
+        assert_eq!(seconds.is_some_and(|seconds| seconds < 40.0), is_reported, "{scenario}\n{text}");
+    }
+}
+
 #[test]
 fn a_check_is_disabled_by_the_name_that_its_failure_prints() {
     let scenario = "[run]\nfor = '4s'\n[[client]]\nid = 'w'\n";
