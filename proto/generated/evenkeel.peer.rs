@@ -463,6 +463,9 @@ pub struct Fitness {
     /// It has recently given up its own leadership, because its entries did not get through.
     #[prost(bool, tag = "6")]
     pub has_stepped_down: bool,
+    /// How long a recent WAL write took, if that was a second or more. The writes since then may have been fast.
+    #[prost(uint64, tag = "7")]
+    pub disk_stall_ms: u64,
 }
 /// Nested message and enum types in `Fitness`.
 pub mod fitness {

@@ -85,6 +85,14 @@ macro_rules! before_fixes { ($($first:tt)*) => { crate::known::after_known_bugs!
         "leaders keep handing over for a voter that responds to the others' surveys, but to nobody's heartbeats";
     NewSnapshotCountsAsService = 306, "new-snapshot-counts-as-service", Own,
         "a leader stays although a follower receives no entries, because each Raft snapshot that it begins restarts the wait";
+    SnapshotsShareProgress = 307, "snapshots-share-progress", Own,
+        "a leader stays although a follower receives nothing, because the Raft snapshot of another follower advances";
+    BriefServiceEndsLag = 308, "brief-service-ends-lag", Own,
+        "a leader stays although a follower is unserved most of the time, because its entries get through now and then";
+    FlappingFollowerMovesLeader = 309, "flapping-follower-moves-leader", Own,
+        "a leader hands over for a follower that is cut off from all members again and again";
+    DiskStallsMoveLeader = 310, "disk-stalls-move-leader", Own,
+        "a leader hands over for a follower whose own disk stalls again and again";
     BenignSmallBatches = 54, "benign-small-batches", Benign,
         "a group commit omits the one pending write that is queued behind it";
     BenignExtraHeartbeat = 55, "benign-extra-heartbeat", Benign,

@@ -76,6 +76,7 @@ pub struct Consensus {
     last_index: AtomicU64,
     is_synced: AtomicBool,
     disk_delay_micros: AtomicU64,
+    disk_stall_millis: AtomicU64,
     /// When this member has last stepped down because its entries did not get through.
     pub(crate) stepped_down: Mutex<Option<Duration>>,
     kept_bytes: AtomicU64,
@@ -105,6 +106,7 @@ impl Consensus {
             last_index: AtomicU64::new(shared.applied_index().0),
             is_synced: AtomicBool::new(false),
             disk_delay_micros: AtomicU64::new(0),
+            disk_stall_millis: AtomicU64::new(0),
             stepped_down: Mutex::default(),
             kept_bytes: AtomicU64::new(0),
         };

@@ -154,6 +154,16 @@ impl Consensus {
         self.disk_delay_micros.store(delay.as_micros() as u64, Ordering::Relaxed);
     }
 
+    /// How long this member's disk has recently stalled.
+    pub fn disk_stall(&self) -> Duration {
+        Duration::from_millis(self.disk_stall_millis.load(Ordering::Relaxed))
+    }
+
+    /// Called by the driver with every tick.
+    pub fn publish_disk_stall(&self, stall: Duration) {
+        self.disk_stall_millis.store(stall.as_millis() as u64, Ordering::Relaxed);
+    }
+
     /// Called by the driver to publish the commit index, and the indexes of the last durable entry and the last entry.
     pub fn publish_progress(&self, committed: Index, persisted: Index, last_index: Index) {
         let before = self.committed.swap(committed.0, Ordering::Relaxed);

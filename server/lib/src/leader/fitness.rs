@@ -45,9 +45,12 @@ pub async fn measure(
     };
     let measured = join_all(voters.into_iter().map(link)).await;
     let stepped_down = *consensus.stepped_down.lock().expect("not poisoned");
+    let disk_stall = consensus.disk_stall();
+    mutant!(context.config.mutants, DiskStallsMoveLeader, when !disk_stall.is_zero() => let disk_stall = Duration::ZERO);
     Fitness {
         has_stepped_down: stepped_down.is_some_and(|at| context.since(at) < STEP_DOWN_COUNTS_FOR),
         disk_delay_us: consensus.disk_delay().as_micros() as u64,
+        disk_stall_ms: disk_stall.as_millis() as u64,
         is_corrupt: context.damage.withholds(),
         is_full: context.space.room() == FreeSpace::None,
         round_trips: measured.into_iter().flatten().collect(),

@@ -14,7 +14,7 @@
 //! A new leader cannot resume a transfer, because only the sending process knows the chunk boundaries and has the
 //! pinned state. That would require members to store partial snapshots under an identifier that they all agree on.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -67,6 +67,7 @@ pub struct Transfers {
     running: Mutex<BTreeMap<NodeId, Running>>,
     pace: RateLimiter,
     news: AtomicU64,
+    advanced: Mutex<BTreeSet<NodeId>>,
     delivered_bytes: AtomicU64,
 }
 
@@ -87,6 +88,7 @@ impl Transfers {
             running: Mutex::default(),
             pace: RateLimiter::default(),
             news: AtomicU64::new(0),
+            advanced: Mutex::default(),
             delivered_bytes: AtomicU64::new(0),
         })
     }
@@ -148,6 +150,11 @@ impl Transfers {
     /// The number of acknowledgments that have reported progress.
     pub fn news(&self) -> u64 {
         self.news.load(Ordering::Relaxed)
+    }
+
+    /// The receivers that have reported progress since the last call.
+    pub(crate) fn take_advanced(&self) -> BTreeSet<NodeId> {
+        std::mem::take(&mut self.advanced.lock().expect("not poisoned"))
     }
 
     /// The number of bytes that receivers have acknowledged.
@@ -396,6 +403,7 @@ impl Sender {
             let delivered = self.window.delivered_bytes() - delivered_before;
             self.transfers.delivered_bytes.fetch_add(delivered, Ordering::Relaxed);
             self.transfers.news.fetch_add(1, Ordering::Relaxed);
+            self.transfers.advanced.lock().expect("not poisoned").insert(self.to);
         }
         mutant!(self.context.config.mutants, SnapshotIgnoresRoute =>
             self.window.acknowledged(ack.received, &ack.held, now));

@@ -35,7 +35,7 @@ use self::reason::{Reason, Slowness};
 use self::rule::FACTOR;
 use self::stall::Stall;
 use self::survey::{Reports, Survey};
-use self::unserved::{Snapshots, Unserved};
+use self::unserved::Unserved;
 use crate::consensus::Consensus;
 use crate::leader::fitness;
 use crate::member::Context;
@@ -189,12 +189,12 @@ impl Handover {
             self.report_pending_proposal(at);
             return None;
         }
-        self.leadership.stall.tick(&self.context.config, at.raft, self.transfers.news());
-        let snapshots = self.snapshots(at.raft);
-        self.leadership.unserved.tick(at.raft, snapshots);
+        let Leadership { stall, unserved, .. } = &mut self.leadership;
+        stall.tick(&self.context.config, at.raft, &self.transfers.take_advanced());
+        unserved.tick(at.raft, |id| stall.snapshot(&self.context.config, at.raft, id));
         let is_member = |id: &NodeId| at.raft.progress().any(|(follower, _)| follower == *id);
         self.leadership.delays.tick(at.now, self.context.request_timeout(), is_member);
-        self.measure_lags(at.raft);
+        self.measure_lags(at);
         let reason = self.reason(at).map(|reason| self.underlying_reason(at, reason));
         let is_over = reason.is_none() && self.leadership.retry.is_none_or(|(_, next)| next + EPISODE_GAP <= at.now);
         self.leadership.transferee.take_if(|_| is_over);
@@ -224,18 +224,8 @@ impl Handover {
         None
     }
 
-    fn snapshots(&self, raft: &Raft) -> Snapshots {
-        let (config, stall) = (&self.context.config, &self.leadership.stall);
-        if stall.has_snapshot_stalled(config, raft) {
-            return Snapshots::Stalled;
-        }
-        mutant!(config.mutants, NewSnapshotCountsAsService,
-            when !stall.has_snapshot_advanced() => return Snapshots::Advancing);
-        if stall.has_snapshot_advanced() { Snapshots::Advancing } else { Snapshots::Waiting }
-    }
-
     /// Entries may take several times as long as heartbeats. A leader that may stay although it is slow does not measure them.
-    fn measure_lags(&mut self, raft: &Raft) {
+    fn measure_lags(&mut self, Moment { raft, now, .. }: Moment<'_>) {
         let config = &self.context.config;
         if !config.transfer_slow_leader {
             return;
@@ -244,6 +234,14 @@ impl Handover {
         let tolerated = (FACTOR * self.tolerated()).min(delay_max);
         let Leadership { unserved, delays, .. } = &mut self.leadership;
         let allowed = |id| tolerated.max(FACTOR * delays.latest(id).max(delays.typical(id)).unwrap_or_default());
+        for (id, _) in raft.progress() {
+            let is_silent = delays.responded(id).is_none_or(|responded| responded + allowed(id) < now);
+            mutant!(config.mutants, BriefServiceEndsLag, when !is_silent => let is_silent = true);
+            mutant!(config.mutants, FlappingFollowerMovesLeader, when is_silent => let is_silent = false);
+            if is_silent {
+                unserved.note_silence(id);
+            }
+        }
         unserved.measure_lags(raft, config.heartbeat_interval, allowed);
         let are_commits_late = unserved.measure_commits(raft, config.heartbeat_interval, delay_max);
         mutant!(config.mutants, GracePeriodHidesOutage, when are_commits_late => let are_commits_late = false);

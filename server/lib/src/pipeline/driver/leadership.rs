@@ -26,6 +26,7 @@ impl Driver {
         let disk_delay = self.writes.delay(now, SLOW_FOR / 2);
         let disk_wait = self.writes.waited(now);
         self.consensus.publish_disk_delay(self.writes.delay(now, Duration::MAX));
+        self.consensus.publish_disk_stall(self.writes.stall(now, SLOW_FOR));
         self.raft.set_candidacy(self.handover.candidacy(&self.raft));
         let moment = Moment { raft: &self.raft, contacts: self.roster.contacts(), now, disk_delay, disk_wait };
         match self.handover.tick(moment) {

@@ -10,6 +10,8 @@ use crate::disk::log::size_bytes;
 
 /// The pending writes are a backlog if they need more than this many group commits.
 const GROUP_COMMITS_MAX: usize = 4;
+/// A write that takes this long is a stall.
+const STALL_MIN: Duration = Duration::from_secs(1);
 
 /// A pending write whose duration is being measured.
 #[derive(Clone, Copy)]
@@ -31,6 +33,8 @@ pub(super) struct PendingWrites {
     sample: Option<Sample>,
     /// The duration of the last measured write, and when it ended.
     last: (Duration, Duration),
+    /// The same for the last stall.
+    last_stall: (Duration, Duration),
     /// The size of each pending write, oldest first. The core limits their number.
     sizes: VecDeque<(WriteSeq, usize)>,
     /// The sum of `sizes`.
@@ -45,6 +49,7 @@ impl PendingWrites {
             submitted: WriteSeq::default(),
             sample: None,
             last: Default::default(),
+            last_stall: Default::default(),
             sizes: VecDeque::new(),
             bytes: 0,
         }
@@ -78,6 +83,9 @@ impl PendingWrites {
             let now = now();
             if sample.has_entries {
                 self.last = (now.saturating_sub(sample.since), now);
+                if STALL_MIN <= self.last.0 {
+                    self.last_stall = self.last;
+                }
             }
             self.begin_sample(now);
         }
@@ -96,9 +104,17 @@ impl PendingWrites {
 
     /// How long a write takes, as far as those show that have ended within `recently`.
     pub(super) fn delay(&self, now: Duration, recently: Duration) -> Duration {
-        let (duration, ended) = self.last;
-        self.waited(now).max(if now.saturating_sub(ended) <= recently { duration } else { Duration::ZERO })
+        self.waited(now).max(if_recent(self.last, now, recently))
     }
+
+    /// The duration of the last stall, if it has ended within `recently`.
+    pub(super) fn stall(&self, now: Duration, recently: Duration) -> Duration {
+        if_recent(self.last_stall, now, recently)
+    }
+}
+
+fn if_recent((duration, ended): (Duration, Duration), now: Duration, recently: Duration) -> Duration {
+    if now.saturating_sub(ended) <= recently { duration } else { Duration::ZERO }
 }
 
 #[cfg(test)]
@@ -120,6 +136,23 @@ mod tests {
             persist.send_replace(seq);
             assert_eq!(writes.take_completed(|| ms(time.end)), Some(seq));
             assert_eq!(writes.delay(ms(time.end), ms(1_000)), ms(delay));
+        }
+    }
+
+    #[test]
+    fn a_stall_outlasts_the_fast_writes_after_it_for_a_limited_time() {
+        let (persist, persisted) = watch::channel(WriteSeq(0));
+        let mut writes = PendingWrites::new(persisted);
+        let entry = Entry { term: Term(1), index: Index(1), payload: Payload::Data([1].into()) };
+        let ms = Duration::from_millis;
+        let cases = [(0..900, 0), (1_000..4_000, 3_000), (8_000..8_005, 3_000), (9_000..9_005, 0)];
+        for (seq, (time, stall)) in (1..).map(WriteSeq).zip(cases) {
+            let entries = vec![entry.clone()];
+            let write = Write { seq, hard_state: None, snapshot: None, entries, messages: Vec::new() };
+            writes.submit(&write, || ms(time.start));
+            persist.send_replace(seq);
+            writes.take_completed(|| ms(time.end));
+            assert_eq!(writes.stall(ms(time.end), ms(5_000)), ms(stall));
         }
     }
 }

@@ -3,6 +3,9 @@
 //! Entries use another connection than heartbeats, which alone may be slow. A measurement counts as late only if the entries are
 //! too small to fill a link. It counts ticks, because the process itself may have been paused.
 //!
+//! A link may also lose entries for seconds at a time, and carry them briefly in between. After an outage of 2 s or more,
+//! timely entries therefore end the lag only after a recovery time of the same length, but of at most 5 s.
+//!
 //! A survey cannot tell whether another leader's entries would be as late. An appointed leader therefore ignores the lag of
 //! any follower, including its predecessor, until that follower has been timely for a grace period. A fault that a handover does
 //! not cure then causes no further one, even if it comes and goes. The grace period ends early if commits become so late that
@@ -18,6 +21,10 @@ use super::reason::SLOW_FOR;
 
 /// A follower lags after so many late measurements without a timely one.
 const LATE_MAX: u32 = 3;
+/// A late measurement of this length is an outage.
+const OUTAGE_MIN: Duration = Duration::from_secs(2);
+/// The recovery time is as long as the outage, up to this limit. It is below [`SLOW_FOR`], so one outage causes no handover.
+const RECOVERY_MAX: Duration = Duration::from_secs(5);
 /// A follower that lacks more entries than this is catching up, and is not measured.
 const ENTRIES_MAX: u64 = 256;
 /// After a handover for an unserved follower, a lag counts only once its follower has been timely for this long.
@@ -48,6 +55,8 @@ struct Measurement {
     index: Index,
     bytes: u64,
     waited: Duration,
+    /// Whether an outage begins a recovery time.
+    needs_recovery: bool,
 }
 
 /// The measurements of one follower, or of the quorum that commits.
@@ -61,6 +70,8 @@ pub(super) struct Lag {
     last_late: Duration,
     /// The time since then that no measurement has covered.
     unmeasured_for: Duration,
+    /// What remains of the recovery time after the last outage.
+    recovery: Duration,
     /// The time since the term began or the follower was last late.
     timely_for: Duration,
     /// A lag counts only after `timely_for` has once reached this.
@@ -81,30 +92,43 @@ impl Lag {
         bytes: impl FnOnce() -> Option<u64>,
     ) {
         self.timely_for += tick;
+        self.recovery = self.recovery.saturating_sub(tick);
         let has_grown = std::mem::replace(&mut self.last, backlog.last) < backlog.last;
         if let Some(measurement) = &mut self.measurement {
             measurement.waited += tick;
         } else if has_grown && let Some(bytes) = bytes() {
-            self.measurement = Some(Measurement { index: backlog.last, bytes, waited: Duration::ZERO });
+            self.measurement =
+                Some(Measurement { index: backlog.last, bytes, waited: Duration::ZERO, needs_recovery: true });
         } else {
             self.unmeasured_for += tick;
         }
         match self.measurement.take_if(|it| it.index <= backlog.matched) {
+            Some(Measurement { waited, .. }) if waited <= allowed && !self.recovery.is_zero() => {}
             Some(Measurement { waited, .. }) if waited <= allowed => {
                 self.late = 0;
                 self.grace_period.take_if(|period| *period <= self.timely_for);
             }
-            Some(Measurement { waited, bytes, .. }) if bytes <= light_bytes(waited - allowed) => {
+            Some(Measurement { waited, bytes, needs_recovery, .. }) if bytes <= light_bytes(waited - allowed) => {
                 self.late = self.late.saturating_add(1);
                 self.last_late = waited;
                 self.unmeasured_for = Duration::ZERO;
                 self.timely_for = Duration::ZERO;
+                if OUTAGE_MIN <= waited && needs_recovery {
+                    self.recovery = waited.min(RECOVERY_MAX);
+                }
             }
             Some(Measurement { waited, .. }) => self.unmeasured_for += waited,
             None => {}
         }
         if SLOW_FOR / 2 < self.unmeasured_for {
             self.late = 0;
+        }
+    }
+
+    /// Lets the next timely entry end the lag, however long the current measurement takes.
+    pub(super) fn waive_recovery(&mut self) {
+        if let Some(measurement) = &mut self.measurement {
+            measurement.needs_recovery = false;
         }
     }
 
@@ -165,6 +189,19 @@ mod tests {
         for (ticks, lags) in [(49, true), (2, false)] {
             run(&mut lag, ticks, (last, last), 0);
             assert_eq!(lag.delay().is_some(), lags);
+        }
+    }
+
+    #[test]
+    fn outages_count_if_they_fill_most_of_the_time() {
+        let cases = [(30, 20, true), (30, 40, false), (80, 40, true), (80, 60, false), (15, 1, false)];
+        for (outage, timely, lags) in cases {
+            let mut lag = Lag::default();
+            for _ in 0..LATE_MAX {
+                store(&mut lag, 1, 100, outage);
+                store(&mut lag, timely, 100, 0);
+            }
+            assert_eq!(lag.delay().is_some(), lags, "outages of {outage} ticks, with {timely} ticks between them");
         }
     }
 

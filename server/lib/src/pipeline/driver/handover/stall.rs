@@ -8,7 +8,7 @@
 //! The timeout is 5 s, plus 1 s for every 64 KiB of the next message. It does not grow with the cluster, because no write
 //! succeeds until it has passed.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use evenkeel_raft::{Index, NodeId, Raft, ReplicationState, mutant};
@@ -17,6 +17,16 @@ use crate::config::Config;
 
 /// A link that carries less than this is treated as broken.
 pub(super) const SLOWEST_BYTES_PER_SECOND: usize = 64 << 10;
+
+/// The progress of a follower's Raft snapshot at one tick.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Snapshot {
+    Advancing,
+    /// The receiver has acknowledged nothing new since the last tick.
+    Waiting,
+    /// That has lasted for the timeout.
+    Stalled,
+}
 
 /// The progress of one term's replication. It counts ticks, because the process itself may have been paused.
 #[derive(Default)]
@@ -28,18 +38,16 @@ pub(super) struct Stall {
     message_bytes: Option<usize>,
     /// Each follower's match index, and the value of `ticks` since which it has had that value.
     matched: BTreeMap<NodeId, (Index, u32)>,
-    /// A counter of the progress of Raft snapshots, and the number of ticks in which one was being sent since it changed.
-    snapshot_silence: (u64, u32),
+    /// For how many ticks each follower has been sent a Raft snapshot since it last acknowledged a chunk.
+    snapshot_silence: BTreeMap<NodeId, u32>,
 }
 
 impl Stall {
-    pub(super) fn tick(&mut self, config: &Config, raft: &Raft, snapshot_news: u64) {
-        // This count continues when other followers store entries, and when a failed transfer is replaced.
-        if snapshot_news != self.snapshot_silence.0 {
-            self.snapshot_silence = (snapshot_news, 0);
-        } else if raft.progress().any(|(_, progress)| progress.state == ReplicationState::Snapshot) {
-            self.snapshot_silence.1 = self.snapshot_silence.1.saturating_add(1);
-        }
+    /// `advanced` are the followers that have acknowledged a chunk of a Raft snapshot since the last tick.
+    pub(super) fn tick(&mut self, config: &Config, raft: &Raft, advanced: &BTreeSet<NodeId>) {
+        self.count_snapshot_silence(raft, advanced);
+        mutant!(config.mutants, SnapshotsShareProgress,
+            when !advanced.is_empty() && !self.snapshot_silence.is_empty() => self.snapshot_silence.clear());
         if raft.last_index() <= raft.committed() || raft.committed() != self.committed {
             (self.committed, self.ticks, self.message_bytes) = (raft.committed(), 0, None);
             return;
@@ -63,15 +71,25 @@ impl Stall {
         }
     }
 
-    /// Whether a Raft snapshot has made progress since the last tick at which one was being sent.
-    pub(super) fn has_snapshot_advanced(&self) -> bool {
-        self.snapshot_silence.1 == 0
+    /// A follower's count continues when a failed transfer is replaced, and ends when it receives entries again.
+    fn count_snapshot_silence(&mut self, raft: &Raft, advanced: &BTreeSet<NodeId>) {
+        for (id, _) in raft.progress().filter(|(_, progress)| progress.state == ReplicationState::Snapshot) {
+            let ticks = self.snapshot_silence.entry(id).or_default();
+            *ticks = ticks.saturating_add(1);
+        }
+        let is_behind = |id| raft.progress().any(|(other, it)| other == id && it.state != ReplicationState::Replicate);
+        self.snapshot_silence.retain(|id, _| is_behind(*id) && !advanced.contains(id));
     }
 
-    /// Whether Raft snapshots have made no progress for the timeout.
-    pub(super) fn has_snapshot_stalled(&self, config: &Config, raft: &Raft) -> bool {
-        let chunk_time = sending_time(config.snapshot_piece_bytes);
-        self.timeout(config, raft) + chunk_time <= config.heartbeat_interval * self.snapshot_silence.1
+    /// The progress of the Raft snapshot that the follower `id` is being sent.
+    pub(super) fn snapshot(&self, config: &Config, raft: &Raft, id: NodeId) -> Snapshot {
+        let Some(&ticks) = self.snapshot_silence.get(&id) else { return Snapshot::Advancing };
+        let timeout = self.timeout(config, raft) + sending_time(config.snapshot_piece_bytes);
+        if timeout <= config.heartbeat_interval * ticks {
+            return Snapshot::Stalled;
+        }
+        mutant!(config.mutants, NewSnapshotCountsAsService => return Snapshot::Advancing);
+        Snapshot::Waiting
     }
 
     /// Whether nothing has been committed for the timeout.
@@ -86,11 +104,11 @@ impl Stall {
         let has_stalled = |id| self.matched.get(&id).is_some_and(|(_, since)| timeout <= tick * (self.ticks - since));
         let stalled =
             raft.progress().filter(|(id, it)| 0 < self.ticks && has_stalled(*id) && is_awaited(raft, it.matched));
-        let has_transfer_stalled = self.has_snapshot_stalled(config, raft);
+        let has_transfer_stalled = |id| self.snapshot(config, raft, id) == Snapshot::Stalled;
         let wanted = stalled.filter_map(|(id, progress)| match progress.state {
             ReplicationState::Probe => Some((id, progress.next.min(raft.last_index()))),
             ReplicationState::Replicate => Some((id, progress.matched.next())),
-            ReplicationState::Snapshot => has_transfer_stalled.then_some((id, raft.first_index())),
+            ReplicationState::Snapshot => has_transfer_stalled(id).then_some((id, raft.first_index())),
         });
         wanted.collect()
     }

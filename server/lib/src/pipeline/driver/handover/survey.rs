@@ -25,6 +25,8 @@ const ATTEMPTS: u32 = 12;
 
 /// A disk explains a lag of this many times its last write, because an entry also waits for earlier writes, and their times vary.
 const WRITES_PER_LAG: u32 = 10;
+/// A recent stall explains a lag of this many times its length, because it may have spanned two measured writes.
+const STALLS_PER_LAG: u32 = 2;
 
 /// The responses, by voter.
 pub(super) type Reports = BTreeMap<NodeId, VersionsTold>;
@@ -110,6 +112,7 @@ pub(super) fn waits_for_disk(report: &VersionsTold, wanted: Index) -> bool {
 pub(super) fn explains_lag(report: &VersionsTold, lag: Duration) -> bool {
     report.fitness.as_ref().is_none_or(|it| {
         lag <= WRITES_PER_LAG * Duration::from_micros(it.disk_delay_us)
+            || lag <= STALLS_PER_LAG * Duration::from_millis(it.disk_stall_ms)
             || Duration::from_millis(it.uptime_ms) < SLOW_FOR
     })
 }

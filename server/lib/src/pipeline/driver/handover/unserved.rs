@@ -12,18 +12,10 @@ use evenkeel_proto::peer::PendingProposal;
 use evenkeel_raft::{Index, NodeId, Raft, ReplicationState};
 
 use super::lag::{self, Backlog, Lag};
+use super::stall::Snapshot;
 
 /// A follower's proposals count as lost once it has reported so many as pending, and none has arrived.
 const PENDING_PROPOSALS_MAX: u32 = 3;
-
-/// The progress of the Raft snapshots at one tick.
-#[derive(Clone, Copy)]
-pub(super) enum Snapshots {
-    Advancing,
-    /// This does not end a follower's starvation, because its link may lose the snapshot just as it has lost the entries.
-    Waiting,
-    Stalled,
-}
 
 /// How well one term's followers are served.
 #[derive(Default)]
@@ -63,19 +55,20 @@ impl Unserved {
         Unserved { followers: inherited.map(follower).collect(), grace_period, commits: Lag::default() }
     }
 
-    pub(super) fn tick(&mut self, raft: &Raft, snapshots: Snapshots) {
+    pub(super) fn tick(&mut self, raft: &Raft, snapshot: impl Fn(NodeId) -> Snapshot) {
         self.followers.retain(|id, _| raft.progress().any(|(follower, _)| follower == *id));
         for (id, progress) in raft.progress() {
             let follower = self.followers.entry(id).or_insert_with(|| Follower::new(self.grace_period));
             let is_still = std::mem::replace(&mut follower.matched, progress.matched) == progress.matched;
             let is_behind = progress.matched < raft.committed();
-            let is_explained = match snapshots {
+            let is_served_by_snapshot = match snapshot(id) {
                 _ if progress.state != ReplicationState::Snapshot => false,
-                Snapshots::Advancing => true,
-                Snapshots::Waiting => follower.starved_ticks == 0,
-                Snapshots::Stalled => false,
+                Snapshot::Advancing => true,
+                // This ends no starvation, because the link may lose the snapshot just as it has lost the entries.
+                Snapshot::Waiting => follower.starved_ticks == 0,
+                Snapshot::Stalled => false,
             };
-            let is_starved = is_behind && is_still && !is_explained;
+            let is_starved = is_behind && is_still && !is_served_by_snapshot;
             follower.starved_ticks = if is_starved { follower.starved_ticks.saturating_add(1) } else { 0 };
             follower.is_inherited.1 &= progress.matched < raft.last_index();
         }
@@ -89,12 +82,21 @@ impl Unserved {
         }
     }
 
+    /// Called at each tick at which a follower's responses to heartbeats are overdue. It may be down, or cut off from all members.
+    pub(super) fn note_silence(&mut self, id: NodeId) {
+        if let Some(follower) = self.followers.get_mut(&id) {
+            follower.lag.waive_recovery();
+        }
+    }
+
     /// Whether commits keep taking longer than is `allowed` during a grace period. Called at every tick.
     pub(super) fn measure_commits(&mut self, raft: &Raft, tick: Duration, allowed: Duration) -> bool {
         if self.grace_period.is_none() {
             return false;
         }
         let backlog = Backlog { matched: raft.committed(), last: raft.last_index() };
+        // Repeated outages of all links must not end the grace period, because leaders would then hand over in turn.
+        self.commits.waive_recovery();
         self.commits.tick(tick, allowed, backlog, || lag::backlog_bytes(raft, backlog.matched));
         self.commits.delay().is_some()
     }
