@@ -12,7 +12,7 @@
 
 use std::ops::RangeInclusive;
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::task::{Poll, Waker};
 use std::time::Duration;
 
@@ -25,6 +25,8 @@ use crate::state::values::Pin;
 
 /// The table is not shrunk unless its capacity exceeds this many requests.
 const CAPACITY_MIN: usize = 256;
+/// Proposals are similar in size if their sizes have the same number of bits, up to this many classes.
+const SIZE_CLASSES: usize = 24;
 
 /// The result of an applied request.
 #[derive(Debug)]
@@ -75,6 +77,17 @@ struct Proposed {
     again: Option<Data>,
 }
 
+impl Proposed {
+    /// The size of the payload, or 0 if it is unknown.
+    fn bytes(&self) -> usize {
+        self.again.as_ref().map_or(0, |data| data.len())
+    }
+
+    fn size_class(&self) -> usize {
+        (self.bytes().checked_ilog2().unwrap_or(0) as usize).min(SIZE_CLASSES - 1)
+    }
+}
+
 /// A proposal that will never be applied.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Lost {
@@ -89,6 +102,8 @@ pub struct Lost {
 pub struct Waiters {
     open: Mutex<HashTable<Waiter>>,
     has_stopped: AtomicBool,
+    /// The ID of the last applied proposal of each size class.
+    last_applied: [AtomicU64; SIZE_CLASSES],
 }
 
 /// IDs are sequential and complete in order. The table picks a bucket from the low bits of the hash, so consecutive IDs
@@ -171,7 +186,13 @@ impl Waiters {
     /// Delivers several results. Callers are woken after the lock is released, because each of them takes it at once.
     pub fn answer_all(&self, answers: impl IntoIterator<Item = (u64, Answer)>) {
         let mut open = self.open();
-        let wakers = answers.into_iter().filter_map(|(id, answer)| find(&mut open, id)?.take(answer));
+        let wakers = answers.into_iter().filter_map(|(id, answer)| {
+            let waiter = find(&mut open, id)?;
+            if let (Some(proposed), Ok(_)) = (&waiter.proposed, &answer) {
+                self.last_applied[proposed.size_class()].store(id, Ordering::Relaxed);
+            }
+            waiter.take(answer)
+        });
         let wakers = Vec::from_iter(wakers);
         drop(open);
         wakers.into_iter().for_each(Waker::wake);
@@ -193,10 +214,14 @@ impl Waiters {
 
     /// The IDs from the oldest to the newest request that was given to the leader of `term` and still has no result, and the size of
     /// the oldest. That is 0 if it is unknown.
+    ///
+    /// It omits those that a later request of a similar or larger size has overtaken, because the link that lost them works again.
     pub fn pending_proposals(&self, term: Term) -> Option<(RangeInclusive<u64>, usize)> {
         let pending = |waiter: &Waiter| {
             let proposed = waiter.proposed.as_ref().filter(|proposed| proposed.term == term)?;
-            Some((waiter.id, proposed.again.as_ref().map_or(0, |data| data.len())))
+            let mut applied = self.last_applied[proposed.size_class()..].iter();
+            let is_overtaken = applied.any(|id| waiter.id < id.load(Ordering::Relaxed));
+            (!is_overtaken).then(|| (waiter.id, proposed.bytes()))
         };
         let open = self.open();
         let (oldest, bytes) = open.iter().filter_map(pending).min()?;
@@ -262,6 +287,19 @@ mod tests {
         waiters.forget(2);
         assert!(lost(&waiters, 9).is_empty());
         assert!(waiters.awaits(9) && !waiters.awaits(1) && !waiters.awaits(2));
+    }
+
+    #[test]
+    fn only_a_later_proposal_that_is_not_much_smaller_overtakes_a_pending_one() {
+        let waiters = Waiters::default();
+        for (id, bytes) in (1..).zip([2_000, 2_000, 100, 1_500, 2_000]) {
+            waiters.add(id, Duration::MAX);
+            waiters.proposed(id, Term(1), Some(vec![0; bytes].into()));
+        }
+        for (applied, pending) in [(1, 2..=5), (3, 2..=5), (4, 5..=5)] {
+            waiters.answer(applied, Ok(Reply::done(1)));
+            assert_eq!(waiters.pending_proposals(Term(1)), Some((pending, 2_000)));
+        }
     }
 
     #[test]
