@@ -208,9 +208,14 @@ impl Membership {
                 }
                 continue;
             }
-            rules::check(state.cluster(), &health, self.limits(), told).inspect_err(|error| {
+            if let Err(error) = rules::check(state.cluster(), &health, self.limits(), told) {
+                if needs_confirmation(error, state.cluster().configuration.voters.len()) {
+                    drop(state);
+                    self.consensus.confirm_leadership(term).await?;
+                }
                 tracing::warn!(change = ?told, %error, "rejecting a change of membership");
-            })?;
+                return Err(error);
+            }
             let changes = for_raft(state.cluster(), told);
             if let Some(id) = rules::unpublished_voter(state.cluster(), &health, &changes) {
                 // Wait for that voter to publish its name.
@@ -246,6 +251,13 @@ impl Membership {
         let healthy_for = config.limits.healthy_for;
         Limits { strict: config.strict_reconfig_check, max_learners: config.max_learners, healthy_for }
     }
+}
+
+/// Whether a deposed leader could return `error` wrongly. The errors about the members' health are about its own view, and must
+/// also be reported without a quorum. With up to two `voters` the leader belongs to every quorum, so it cannot be deposed unnoticed.
+fn needs_confirmation(error: RequestError, voters: usize) -> bool {
+    use RequestError::{MemberExists, MemberNotFound, MemberNotLearner, PeerUrlExists, TooManyLearners};
+    2 < voters && matches!(error, MemberExists | MemberNotFound | MemberNotLearner | PeerUrlExists | TooManyLearners)
 }
 
 /// Returns the change if it may be requested from a leader. `ForceNew` may not: a member only writes that itself.

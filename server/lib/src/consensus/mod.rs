@@ -262,6 +262,16 @@ impl Consensus {
         Box::pin(self.shared.wait_applied(index, self.context.now() + self.context.request_timeout())).await
     }
 
+    /// Succeeds if a quorum confirms that this member still leads `term`.
+    ///
+    /// A leader that has been deposed without its knowledge has outdated members, and may have missed that authentication was
+    /// enabled. It needs this confirmation for a response that comes from its own state, and not from an entry that it commits.
+    pub async fn confirm_leadership(&self, term: u64) -> Result<(), RequestError> {
+        mutant!(self.context.config.mutants, DeposedLeaderResponds => return Ok(()));
+        self.read_barrier().await?;
+        if self.leader_term() == Some(term) { Ok(()) } else { Err(RequestError::NotLeader) }
+    }
+
     /// Returns the driver's view of the other members' health.
     pub async fn health(&self) -> Result<Health, RequestError> {
         loop {

@@ -56,17 +56,14 @@ impl LeaderTransfer {
 
     /// Transfers leadership from this member to another voter. Resolves when that voter is the leader.
     pub async fn transfer_to(&self, to: NodeId) -> Result<(), RequestError> {
-        if self.consensus.leader_term().is_none() {
-            return Err(RequestError::NotLeader);
-        }
+        let term = self.consensus.leader_term().ok_or(RequestError::NotLeader)?;
         let can_vote = self.shared.state().cluster().is_voter(to.0);
-        if !can_vote {
-            return Err(RequestError::BadLeaderTransferee);
+        if can_vote && to.0 != self.context.ids.member {
+            // This needs no confirmation, because the transferee of a deposed leader cannot win the election.
+            return self.transfer(Some(to)).await;
         }
-        if to.0 == self.context.ids.member {
-            return Ok(());
-        }
-        self.transfer(Some(to)).await
+        self.consensus.confirm_leadership(term).await?;
+        if can_vote { Ok(()) } else { Err(RequestError::BadLeaderTransferee) }
     }
 
     /// Transfers leadership before shutdown, if this member is the leader and a transferee is available. A transfer

@@ -177,7 +177,7 @@ impl Nemesis {
         let sent = self.run_log.now();
         let term = self.cluster.machine(leader).observer.standing().term.0;
         self.cluster.machine(to).observer.change(|seen| seen.appointed_for = term + 1);
-        match self.bounded(self.justified((to, Some(request.target_id)), true, connection.move_leader(request))).await {
+        match self.bounded(self.justified((to, Some(request.target_id)), connection.move_leader(request))).await {
             RequestOutcome::Done(_) => self.ended(id, None),
             RequestOutcome::Refused(reason) => {
                 self.check_failed_transfer((leader, term), to, sent, &reason);
@@ -307,7 +307,7 @@ impl Nemesis {
             let request = request.clone();
             async move {
                 let outcome =
-                    self.justified((number, None), false, self.cluster.watch_add(connection.member_add(request))).await;
+                    self.justified((number, None), self.cluster.watch_add(connection.member_add(request))).await;
                 unanswered.store(!outcome.as_ref().is_err_and(is_refusal), Ordering::Relaxed);
                 outcome
             }
@@ -365,7 +365,7 @@ impl Nemesis {
         self.cluster.names().set_stays_learner(number, false);
         let id = self.cluster.names().id(number);
         let ask = |connection: Connection| async move {
-            self.justified((number, Some(id)), false, connection.member_promote(pb::MemberPromoteRequest { id })).await
+            self.justified((number, Some(id)), connection.member_promote(pb::MemberPromoteRequest { id })).await
         };
         let committed =
             self.cluster.leader().map_or(0, |it| self.cluster.machine(it).observer.with(|seen| seen.committed));
@@ -401,7 +401,7 @@ impl Nemesis {
 
     async fn remove_id(&self, number: u64, id: u64, insist: bool) -> Result<(), String> {
         let ask = |connection: Connection| async move {
-            self.justified((number, Some(id)), false, connection.member_remove(pb::MemberRemoveRequest { id })).await
+            self.justified((number, Some(id)), connection.member_remove(pb::MemberRemoveRequest { id })).await
         };
         match self.ask(insist, ask).await {
             (Ok(_), _) => {}
@@ -449,7 +449,7 @@ impl Nemesis {
         let peer_urls = vec![self.cluster.peer_url(number), self.cluster.spare_peer_url(number)];
         let ask = |connection: Connection| {
             let request = pb::MemberUpdateRequest { id, peer_urls: peer_urls.clone() };
-            async move { self.justified((number, Some(id)), false, connection.member_update(request)).await }
+            async move { self.justified((number, Some(id)), connection.member_update(request)).await }
         };
         self.ask(insist, ask).await.0.map(|_| ())
     }

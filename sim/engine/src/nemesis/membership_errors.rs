@@ -59,15 +59,14 @@ impl Nemesis {
     }
 
     /// Awaits `call`, a request about the machine `number`, and checks its error. `id` is the member ID in the request,
-    /// if it has one. With `may_be_stale`, a deposed leader may respond from an old configuration.
+    /// if it has one.
     pub(super) async fn justified<T>(
         &self,
         (number, id): (u64, Option<u64>),
-        may_be_stale: bool,
         call: impl Future<Output = Result<T, tonic::Status>>,
     ) -> Result<T, tonic::Status> {
         let names = self.cluster.names();
-        let since = if may_be_stale { 0 } else { names.configuration_index() };
+        let since = names.configuration_index();
         let outcome = call.await;
         if let Err(status) = &outcome
             && !ActiveCluster::IS_REAL
