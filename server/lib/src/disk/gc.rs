@@ -343,10 +343,12 @@ impl LiveValues {
     ///
     /// The values of any two collected segments therefore fit into one, so collection ends. If headers, padding or the reserve
     /// for votes were ignored, each moved batch could get a segment of its own, look like garbage again, and be moved forever.
+    ///
+    /// It also returns `None` if there are no values. Only a pin keeps such a segment, so no round could free it.
     fn space_if_moved(&self, file_bytes: u64, batch_values: u64) -> Option<u64> {
         let batches = self.count.div_ceil(batch_values) + self.bytes / thresholds::COLLECTED_BYTES.get() as u64;
         Some(space_for_values(self.count, self.bytes, batches))
-            .filter(|space| 2 * space <= segment_capacity(file_bytes))
+            .filter(|space| 0 < self.count && 2 * space <= segment_capacity(file_bytes))
     }
 }
 
@@ -401,6 +403,7 @@ mod tests {
         assert_eq!(space(2, 969, 1_000), None);
         assert_eq!(space(2, 20, 1), Some(1_024));
         assert_eq!(space(3, 30, 1), None);
+        assert_eq!(space(0, 0, 1_000), None, "a segment that is only pinned has nothing to move");
         // Twice as many would fit only into the space that is reserved for votes.
         assert_eq!(LiveValues { count: 14, bytes: 6_667 }.space_if_moved(16_384, 1_000), None);
     }

@@ -120,3 +120,40 @@ async fn a_compaction_leaves_its_hash_from_3_7_on() {
         rig.stop();
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_defragmentation_ends_although_a_pin_keeps_a_segment() {
+    let rig = Rig::start_with(|config| {
+        config.wal_segment_bytes = 16 << 10;
+        config.limits.collect_segments = 1;
+        config.limits.collect_slack = 0;
+    })
+    .await;
+    let value = "v".repeat(1_000);
+    let put = async || rig.services.kv.answer_put(rig::put("a", &value), Caller::Nobody, &Default::default()).await;
+    put().await.unwrap();
+    let values = rig.shared.values();
+    let segment = values.log().segments().iter().find(|it| 0 < it.live_bytes).expect("the value is stored").segment;
+    let pin = values.pin(&[evenkeel_storage::ValueLocation { segment, offset: 0, len: 1 }]);
+    for _ in 0..60 {
+        put().await.unwrap();
+    }
+    let request = pb::CompactionRequest { revision: rig.shared.view().revision().0, physical: true };
+    rig.services.kv.compact(Request::new(request)).await.unwrap();
+    let defragment = async || tokio::time::timeout(TIMEOUT, rig.stored.defragmentations.add()).await.expect("it ends");
+    let is_kept = || values.log().segments().iter().any(|it| it.segment == segment);
+
+    defragment().await;
+    assert!(is_kept());
+    drop(pin);
+    put().await.unwrap();
+    defragment().await;
+    // The WAL task frees the segment after the checkpoint.
+    let freed = async {
+        while is_kept() {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    };
+    tokio::time::timeout(TIMEOUT, freed).await.expect("the segment is freed");
+    rig.stop();
+}
