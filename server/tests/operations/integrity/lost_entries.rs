@@ -180,6 +180,7 @@ async fn with_a_write_lost_by_a_rollback() -> Cluster {
     start(rolled_back);
     lagging.kill();
     rpc(witness).ok("KV/Put", &format!("key: 'lost' value: '{}'", value("lost"))).await;
+    let lost_term = metric(witness, "evenkeel_raft_term");
     witness.pause();
     rolled_back.kill();
     rolled_back.wipe();
@@ -187,6 +188,13 @@ async fn with_a_write_lost_by_a_rollback() -> Cluster {
     lagging.start();
     start(rolled_back);
     rpc(rolled_back).ok("KV/Put", &format!("key: 'new' value: '{}'", value("new"))).await;
+    // If there was an election after the copy, the witness could still lead, and would stop the others.
+    while metric(rolled_back, "evenkeel_raft_term") <= lost_term {
+        lagging.kill();
+        rolled_back.kill();
+        lagging.start();
+        start(rolled_back);
+    }
     witness.resume();
     for _ in 0..2 {
         let (status, log) = witness.ends();
