@@ -33,6 +33,10 @@ pub struct History {
     parent: Option<usize>,
     /// The other restores of the same file whose directories have run beside one of this history.
     twins: BTreeSet<usize>,
+    /// The machines on which a directory of this history has run beside another.
+    machines: BTreeSet<usize>,
+    /// The twins that it has met on a machine on which it had no directory of its own.
+    newcomers: BTreeSet<usize>,
     /// It runs only on the spare machine.
     pub is_rehearsal: bool,
     pub has_committed: bool,
@@ -127,19 +131,40 @@ impl Histories {
         }
     }
 
+    /// Like [`Histories::run_together`], for two directories that are each given by their machine and their history.
+    pub fn run_on(&mut self, one: (usize, usize), other: (usize, usize)) {
+        self.run_together(one.1, other.1);
+        for ((own_machine, own), (machine, peer)) in [(one, other), (other, one)] {
+            let own = &mut self.0[own];
+            own.machines.insert(own_machine);
+            if own.twins.contains(&peer) && !own.machines.contains(&machine) {
+                own.newcomers.insert(peer);
+            }
+        }
+    }
+
     /// Moves a directory to its leader's history. Those that have met it still know it.
     pub fn join(&mut self, directory: &mut Lineage, history: usize) {
         for twin in self.0[directory.history].twins.clone() {
             self.run_together(history, twin);
         }
+        let History { machines, newcomers, .. } = &self.0[directory.history];
+        let (machines, newcomers) = (machines.clone(), newcomers.clone());
+        self.0[history].machines.extend(machines);
+        self.0[history].newcomers.extend(newcomers);
+        for other in self.0.iter_mut().filter(|it| it.newcomers.contains(&directory.history)) {
+            other.newcomers.insert(history);
+        }
         (directory.history, directory.has_stored) = (history, false);
     }
 
-    /// Whether a later restore of the same file has run beside `own`, and has been forced since.
+    /// Whether another restore of the same file has run beside `own`, and has been forced since. An earlier one counts only if
+    /// it had a vacant place for a directory of `own`.
     pub fn has_forced_twin(&self, own: usize) -> bool {
         let is_later_twin = |source: usize| own < source && self.0[own].twins.contains(&source);
         let mut forced = self.0.iter().filter(|it| it.origin == Origin::Forced && !it.is_rehearsal);
-        forced.any(|it| it.parent.is_some_and(is_later_twin))
+        let had_vacancy = |source: usize| self.0[source].newcomers.contains(&own);
+        forced.any(|it| it.parent.is_some_and(|source| is_later_twin(source) || had_vacancy(source)))
     }
 
     fn is_in_use(&self, history: usize) -> bool {
@@ -227,6 +252,21 @@ mod tests {
             assert!(!histories.has_forced_twin(own));
             histories.begin(Origin::Forced, Some(twin), false);
             assert_eq!(histories.has_forced_twin(own), is_explained, "{key}, {meets}");
+        }
+    }
+
+    #[test]
+    fn an_earlier_twin_explains_a_stop_only_if_it_had_a_vacant_place_for_the_directory() {
+        for (machine, key, explains) in [(2, "a", true), (1, "a", false), (2, "b", false)] {
+            let mut histories = Histories::default();
+            let [earlier, mut founder] = ["a", "a"].map(|key| restored(&mut histories, key));
+            histories.run_on((0, earlier.history), (1, founder.history));
+            histories.join(&mut founder, earlier.history);
+            let [leader, mut own] = [key, key].map(|key| restored(&mut histories, key));
+            histories.run_on((0, earlier.history), (machine, own.history));
+            histories.join(&mut own, leader.history);
+            histories.begin(Origin::Forced, Some(earlier), false);
+            assert_eq!(histories.has_forced_twin(leader.history), explains, "file {key} on machine {machine}");
         }
     }
 

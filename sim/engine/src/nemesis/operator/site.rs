@@ -363,8 +363,8 @@ impl<'a> Site<'a> {
             observer: Arc::new(ProcessObserver { machine, state: self.state.clone(), run_log }),
         };
         for running in self.find(|it| it.process.is_some()) {
-            let [one, other] = [machine, running].map(|it| self.lineage(it).history);
-            self.state().histories.run_together(one, other);
+            let [one, other] = [machine, running].map(|it| (it, self.lineage(it).history));
+            self.state().histories.run_on(one, other);
         }
         self.with(machine, |it| it.process = Some(Process::default()));
         let config = self.with(machine, |it| it.config.clone());
