@@ -103,6 +103,10 @@ impl Member<'_> {
         }
         let is_recovery = answer.is_in_use && theirs.supersedes(own);
         mutant!(self.mutants, AnyMismatchStops, differs !is_recovery => let is_recovery = true);
+        mutant!(self.mutants, TwinRecoveryStops,
+            when own.kind() == Kind::Restored && answer.is_in_use && !is_recovery
+                && answer.incarnation.iter().flat_map(|it| &it.ancestors).any(|it| it.origin == own.id().origin) =>
+            let is_recovery = true);
         mutant!(self.mutants, RecoveryIsIgnored, when is_recovery => let is_recovery = false);
         if is_recovery && response.is_configured && response.claims_url && self.has_served_at(response) {
             return Peer::IsRecovery;

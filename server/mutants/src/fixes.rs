@@ -95,6 +95,8 @@ macro_rules! before_fixes { ($($first:tt)*) => { crate::known::after_known_bugs!
         "a leader hands over for a follower whose own disk stalls again and again";
     DeposedLeaderResponds = 311, "deposed-leader-responds", Own,
         "a deposed leader responds to administrative requests from its own state, although authentication has been enabled since";
+    TwinRecoveryStops = 312, "twin-recovery-stops", Own,
+        "a restored cluster stops for the recovery of a separate cluster that was restored from the same file";
     BenignSmallBatches = 54, "benign-small-batches", Benign,
         "a group commit omits the one pending write that is queued behind it";
     BenignExtraHeartbeat = 55, "benign-extra-heartbeat", Benign,

@@ -31,12 +31,11 @@ pub struct History {
     pub origin: Origin,
     /// The history whose data this one began with.
     parent: Option<usize>,
-    /// The other restores of the same file whose directories have run beside one of this history.
-    twins: BTreeSet<usize>,
     /// The machines on which a directory of this history has run beside another.
     machines: BTreeSet<usize>,
-    /// The twins that it has met on a machine on which it had no directory of its own.
-    newcomers: BTreeSet<usize>,
+    /// The other restores of the same file that it has met on a machine on which it had no directory of its own. Its members may
+    /// have taken such a directory for their missing founder.
+    mistaken_twins: BTreeSet<usize>,
     /// It runs only on the spare machine.
     pub is_rehearsal: bool,
     pub has_committed: bool,
@@ -61,6 +60,13 @@ pub struct Lineage {
     pub overrules_below: usize,
     /// An interrupted start has already written the entry of `--force-new-cluster`.
     pub is_forced: bool,
+}
+
+/// A directory whose member is running.
+#[derive(Clone, Copy)]
+pub struct Running {
+    pub machine: usize,
+    pub history: usize,
 }
 
 #[derive(Default)]
@@ -121,50 +127,36 @@ impl Histories {
         self.recoveries(source).any(|new| new != own)
     }
 
-    /// Records that directories of two histories run at the same time. If both were restored from the same file, each may take
-    /// the other for a member of its own cluster.
-    pub fn run_together(&mut self, one: usize, other: usize) {
-        let origin = &self.0[one].origin;
-        if one != other && matches!(origin, Origin::Restored(_)) && *origin == self.0[other].origin {
-            self.0[one].twins.insert(other);
-            self.0[other].twins.insert(one);
-        }
-    }
-
-    /// Like [`Histories::run_together`], for two directories that are each given by their machine and their history.
-    pub fn run_on(&mut self, one: (usize, usize), other: (usize, usize)) {
-        self.run_together(one.1, other.1);
-        for ((own_machine, own), (machine, peer)) in [(one, other), (other, one)] {
-            let own = &mut self.0[own];
-            own.machines.insert(own_machine);
-            if own.twins.contains(&peer) && !own.machines.contains(&machine) {
-                own.newcomers.insert(peer);
+    /// Records that two directories run at the same time.
+    pub fn run_together(&mut self, one: Running, other: Running) {
+        let origin = &self.0[one.history].origin;
+        let is_same_file = matches!(origin, Origin::Restored(_)) && *origin == self.0[other.history].origin;
+        let are_twins = is_same_file && one.history != other.history;
+        for (own, peer) in [(one, other), (other, one)] {
+            let history = &mut self.0[own.history];
+            history.machines.insert(own.machine);
+            if are_twins && !history.machines.contains(&peer.machine) {
+                history.mistaken_twins.insert(peer.history);
             }
         }
     }
 
     /// Moves a directory to its leader's history. Those that have met it still know it.
     pub fn join(&mut self, directory: &mut Lineage, history: usize) {
-        for twin in self.0[directory.history].twins.clone() {
-            self.run_together(history, twin);
-        }
-        let History { machines, newcomers, .. } = &self.0[directory.history];
-        let (machines, newcomers) = (machines.clone(), newcomers.clone());
+        let machines = self.0[directory.history].machines.clone();
+        let mistaken_twins = self.0[directory.history].mistaken_twins.clone();
         self.0[history].machines.extend(machines);
-        self.0[history].newcomers.extend(newcomers);
-        for other in self.0.iter_mut().filter(|it| it.newcomers.contains(&directory.history)) {
-            other.newcomers.insert(history);
+        self.0[history].mistaken_twins.extend(mistaken_twins);
+        for other in self.0.iter_mut().filter(|it| it.mistaken_twins.contains(&directory.history)) {
+            other.mistaken_twins.insert(history);
         }
         (directory.history, directory.has_stored) = (history, false);
     }
 
-    /// Whether another restore of the same file has run beside `own`, and has been forced since. An earlier one counts only if
-    /// it had a vacant place for a directory of `own`.
+    /// Whether another restore of the same file may have taken a directory of `own` for its founder, and has been forced since.
     pub fn has_forced_twin(&self, own: usize) -> bool {
-        let is_later_twin = |source: usize| own < source && self.0[own].twins.contains(&source);
-        let mut forced = self.0.iter().filter(|it| it.origin == Origin::Forced && !it.is_rehearsal);
-        let had_vacancy = |source: usize| self.0[source].newcomers.contains(&own);
-        forced.any(|it| it.parent.is_some_and(|source| is_later_twin(source) || had_vacancy(source)))
+        let forced = self.0.iter().filter(|it| it.origin == Origin::Forced && !it.is_rehearsal);
+        forced.filter_map(|it| it.parent).any(|source| self.0[source].mistaken_twins.contains(&own))
     }
 
     fn is_in_use(&self, history: usize) -> bool {
@@ -238,32 +230,36 @@ mod tests {
         histories.begin(Origin::Restored(Keys::from([(2, key.into())])), None, false)
     }
 
+    fn on(machine: usize, directory: Lineage) -> Running {
+        Running { machine, history: directory.history }
+    }
+
     #[test]
     fn a_forced_twin_explains_a_stop_only_if_the_directories_have_met() {
         for (key, meets, is_explained) in [("a", true, true), ("a", false, false), ("b", true, false)] {
             let mut histories = Histories::default();
-            let own = restored(&mut histories, "a").history;
+            let own = restored(&mut histories, "a");
             let mut twin = restored(&mut histories, key);
             let leader = restored(&mut histories, key);
             if meets {
-                histories.run_together(twin.history, own);
+                histories.run_together(on(0, twin), on(1, own));
             }
             histories.join(&mut twin, leader.history);
-            assert!(!histories.has_forced_twin(own));
+            assert!(!histories.has_forced_twin(own.history));
             histories.begin(Origin::Forced, Some(twin), false);
-            assert_eq!(histories.has_forced_twin(own), is_explained, "{key}, {meets}");
+            assert_eq!(histories.has_forced_twin(own.history), is_explained, "{key}, {meets}");
         }
     }
 
     #[test]
-    fn an_earlier_twin_explains_a_stop_only_if_it_had_a_vacant_place_for_the_directory() {
+    fn a_forced_twin_explains_a_stop_only_if_it_had_a_vacant_place_for_the_directory() {
         for (machine, key, explains) in [(2, "a", true), (1, "a", false), (2, "b", false)] {
             let mut histories = Histories::default();
             let [earlier, mut founder] = ["a", "a"].map(|key| restored(&mut histories, key));
-            histories.run_on((0, earlier.history), (1, founder.history));
+            histories.run_together(on(0, earlier), on(1, founder));
             histories.join(&mut founder, earlier.history);
             let [leader, mut own] = [key, key].map(|key| restored(&mut histories, key));
-            histories.run_on((0, earlier.history), (machine, own.history));
+            histories.run_together(on(0, earlier), on(machine, own));
             histories.join(&mut own, leader.history);
             histories.begin(Origin::Forced, Some(earlier), false);
             assert_eq!(histories.has_forced_twin(leader.history), explains, "file {key} on machine {machine}");

@@ -12,7 +12,7 @@ use evenkeel::integrity::contradiction::LEADER_LACKS_ENTRIES;
 use evenkeel::member::incarnation::{ABANDONED, SUPERSEDED};
 use evenkeel::offline::Directory as Offline;
 use evenkeel::{Inspect, Inspector, ServeError, Server};
-use evenkeel_check::lineage::{Histories, Lineage, Origin};
+use evenkeel_check::lineage::{Histories, Lineage, Origin, Running};
 use evenkeel_disk_model::{Crash, Keep};
 use evenkeel_raft::{NodeId, Role, Term};
 use evenkeel_sim_base::record::trace::Value;
@@ -363,8 +363,8 @@ impl<'a> Site<'a> {
             observer: Arc::new(ProcessObserver { machine, state: self.state.clone(), run_log }),
         };
         for running in self.find(|it| it.process.is_some()) {
-            let [one, other] = [machine, running].map(|it| (it, self.lineage(it).history));
-            self.state().histories.run_on(one, other);
+            let [one, other] = [machine, running].map(|it| Running { machine: it, history: self.lineage(it).history });
+            self.state().histories.run_together(one, other);
         }
         self.with(machine, |it| it.process = Some(Process::default()));
         let config = self.with(machine, |it| it.config.clone());
