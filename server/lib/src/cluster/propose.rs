@@ -295,6 +295,13 @@ mod tests {
     }
 
     #[test]
+    fn a_rejection_needs_a_quorum_only_if_a_newer_leader_could_decide_otherwise() {
+        assert!(needs_confirmation(RequestError::MemberNotFound, 3));
+        assert!(!needs_confirmation(RequestError::MemberNotFound, 2));
+        assert!(!needs_confirmation(RequestError::Unhealthy, 3));
+    }
+
+    #[test]
     fn no_leader_is_asked_to_begin_anew() {
         let asked = |change| allowed_from_peer(&MembershipChange { request_id: 1, change });
         assert_eq!(asked(Some(Change::ForceNew(Default::default()))), None);

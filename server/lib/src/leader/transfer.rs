@@ -9,6 +9,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use evenkeel_auth::Caller;
+use evenkeel_proto::etcdserverpb::MoveLeaderRequest;
 use evenkeel_raft::{NodeId, Raft, SoftState, mutant};
 use tokio::sync::oneshot;
 
@@ -17,6 +19,7 @@ use crate::consensus::input::Input;
 use crate::error::RequestError;
 use crate::member::{Context, failpoint};
 use crate::peers::contacts::Contacts;
+use crate::state::auth::authorise_as_leader;
 use crate::state::shared::Shared;
 
 /// A voter that lags by fewer entries than this counts as up to date. Under load every follower lags a little, and the
@@ -54,16 +57,20 @@ impl LeaderTransfer {
         Arc::new(LeaderTransfer { context: context.clone(), shared: shared.clone(), consensus: consensus.clone() })
     }
 
-    /// Transfers leadership from this member to another voter. Resolves when that voter is the leader.
-    pub async fn transfer_to(&self, to: NodeId) -> Result<(), RequestError> {
+    /// Transfers leadership from this member to the voter that `caller` has requested. Resolves when that voter is the leader.
+    ///
+    /// A transfer has no entry that could be authorized when it is applied, so the leader first makes sure that its users are current.
+    pub async fn move_leader(&self, caller: &Caller, request: &MoveLeaderRequest) -> Result<(), RequestError> {
         let term = self.consensus.leader_term().ok_or(RequestError::NotLeader)?;
-        let can_vote = self.shared.state().cluster().is_voter(to.0);
-        if can_vote && to.0 != self.context.ids.member {
-            // This needs no confirmation, because the transferee of a deposed leader cannot win the election.
-            return self.transfer(Some(to)).await;
-        }
         self.consensus.confirm_leadership(term).await?;
-        if can_vote { Ok(()) } else { Err(RequestError::BadLeaderTransferee) }
+        authorise_as_leader(&self.context, &self.shared, caller, request)?;
+        if !self.shared.state().cluster().is_voter(request.target_id) {
+            return Err(RequestError::BadLeaderTransferee);
+        }
+        if request.target_id == self.context.ids.member {
+            return Ok(());
+        }
+        self.transfer(Some(NodeId(request.target_id))).await
     }
 
     /// Transfers leadership before shutdown, if this member is the leader and a transferee is available. A transfer

@@ -6,7 +6,7 @@ use evenkeel_auth::Caller;
 use evenkeel_mvcc::Revision;
 use evenkeel_proto::etcdserverpb as pb;
 use evenkeel_proto::etcdserverpb::maintenance_server::Maintenance;
-use evenkeel_raft::{NodeId, mutant};
+use evenkeel_raft::mutant;
 use pb::alarm_request::AlarmAction;
 use pb::downgrade_request::DowngradeAction;
 use tonic::{Request, Response, Status};
@@ -276,8 +276,8 @@ impl Maintenance for MaintenanceService {
         request: Request<pb::MoveLeaderRequest>,
     ) -> Result<Response<pb::MoveLeaderResponse>, Status> {
         let method = Method::unary(SERVICE, "MoveLeader").judged(AuthConsistency::Finally);
-        rpc::unary(&self.gate, method, request, |request| async move {
-            self.transfer.transfer_to(NodeId(request.target_id)).await?;
+        rpc::unary_for(&self.gate, method, request, |request, caller| async move {
+            self.transfer.move_leader(&caller, &request).await?;
             Ok(pb::MoveLeaderResponse::default())
         })
         .await
