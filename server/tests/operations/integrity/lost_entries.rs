@@ -189,7 +189,8 @@ async fn with_a_write_lost_by_a_rollback() -> Cluster {
     start(rolled_back);
     rpc(rolled_back).ok("KV/Put", &format!("key: 'new' value: '{}'", value("new"))).await;
     // If there was an election after the copy, the witness could still lead, and would stop the others.
-    while metric(rolled_back, "evenkeel_raft_term") <= lost_term {
+    // Each restart raises the term.
+    for _ in metric(rolled_back, "evenkeel_raft_term") as u64..=lost_term as u64 {
         lagging.kill();
         rolled_back.kill();
         lagging.start();
