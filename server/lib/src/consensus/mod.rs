@@ -26,6 +26,7 @@ use prost::Message as _;
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{oneshot, watch};
 
+use self::soft_state::DiskTimes;
 use crate::env::queue::{Limits, Receiver, Sender, queue};
 use crate::error::RequestError;
 use crate::member::audit::Requester;
@@ -75,8 +76,7 @@ pub struct Consensus {
     committed: AtomicU64,
     last_index: AtomicU64,
     is_synced: AtomicBool,
-    disk_delay_micros: AtomicU64,
-    disk_stall_millis: AtomicU64,
+    disk_times: Mutex<DiskTimes>,
     /// When this member has last stepped down because its entries did not get through.
     pub(crate) stepped_down: Mutex<Option<Duration>>,
     kept_bytes: AtomicU64,
@@ -105,8 +105,7 @@ impl Consensus {
             committed: AtomicU64::new(shared.applied_index().0),
             last_index: AtomicU64::new(shared.applied_index().0),
             is_synced: AtomicBool::new(false),
-            disk_delay_micros: AtomicU64::new(0),
-            disk_stall_millis: AtomicU64::new(0),
+            disk_times: Mutex::default(),
             stepped_down: Mutex::default(),
             kept_bytes: AtomicU64::new(0),
         };

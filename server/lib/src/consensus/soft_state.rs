@@ -31,6 +31,15 @@ pub struct RaftStatus {
     pub is_learner: bool,
 }
 
+/// How long a member's WAL writes take.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct DiskTimes {
+    /// The duration of the last write, or of the pending one if that is longer.
+    pub delay: Duration,
+    /// The duration of a recent stall, or zero.
+    pub stall: Duration,
+}
+
 impl Consensus {
     /// Term, role and leader.
     pub fn standing(&self) -> SoftState {
@@ -144,24 +153,14 @@ impl Consensus {
         self.context.observe(Event::Standing(standing));
     }
 
-    /// How long this member's WAL writes take.
-    pub fn disk_delay(&self) -> Duration {
-        Duration::from_micros(self.disk_delay_micros.load(Ordering::Relaxed))
+    /// The times of this member's WAL writes, as of the last tick.
+    pub fn disk_times(&self) -> DiskTimes {
+        *self.disk_times.lock().expect("not poisoned")
     }
 
     /// Called by the driver with every tick.
-    pub fn publish_disk_delay(&self, delay: Duration) {
-        self.disk_delay_micros.store(delay.as_micros() as u64, Ordering::Relaxed);
-    }
-
-    /// How long this member's disk has recently stalled.
-    pub fn disk_stall(&self) -> Duration {
-        Duration::from_millis(self.disk_stall_millis.load(Ordering::Relaxed))
-    }
-
-    /// Called by the driver with every tick.
-    pub fn publish_disk_stall(&self, stall: Duration) {
-        self.disk_stall_millis.store(stall.as_millis() as u64, Ordering::Relaxed);
+    pub fn publish_disk_times(&self, times: DiskTimes) {
+        *self.disk_times.lock().expect("not poisoned") = times;
     }
 
     /// Called by the driver to publish the commit index, and the indexes of the last durable entry and the last entry.

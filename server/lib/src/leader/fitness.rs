@@ -9,6 +9,7 @@ use evenkeel_raft::{NodeId, mutant};
 use futures_util::future::{join_all, select_ok};
 
 use crate::consensus::Consensus;
+use crate::consensus::soft_state::DiskTimes;
 use crate::member::Context;
 use crate::member::space::FreeSpace;
 use crate::peers::rpcs::PeerRpcs;
@@ -45,12 +46,12 @@ pub async fn measure(
     };
     let measured = join_all(voters.into_iter().map(link)).await;
     let stepped_down = *consensus.stepped_down.lock().expect("not poisoned");
-    let disk_stall = consensus.disk_stall();
-    mutant!(context.config.mutants, DiskStallsMoveLeader, when !disk_stall.is_zero() => let disk_stall = Duration::ZERO);
+    let DiskTimes { delay, stall } = consensus.disk_times();
+    mutant!(context.config.mutants, DiskStallsMoveLeader, when !stall.is_zero() => let stall = Duration::ZERO);
     Fitness {
         has_stepped_down: stepped_down.is_some_and(|at| context.since(at) < STEP_DOWN_COUNTS_FOR),
-        disk_delay_us: consensus.disk_delay().as_micros() as u64,
-        disk_stall_ms: disk_stall.as_millis() as u64,
+        disk_delay_us: delay.as_micros() as u64,
+        disk_stall_ms: stall.as_millis() as u64,
         is_corrupt: context.damage.withholds(),
         is_full: context.space.room() == FreeSpace::None,
         round_trips: measured.into_iter().flatten().collect(),

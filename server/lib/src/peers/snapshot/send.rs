@@ -66,7 +66,6 @@ pub struct Transfers {
     next: AtomicU64,
     running: Mutex<BTreeMap<NodeId, Running>>,
     pace: RateLimiter,
-    news: AtomicU64,
     advanced: Mutex<BTreeSet<NodeId>>,
     delivered_bytes: AtomicU64,
 }
@@ -87,7 +86,6 @@ impl Transfers {
             next: AtomicU64::new(0),
             running: Mutex::default(),
             pace: RateLimiter::default(),
-            news: AtomicU64::new(0),
             advanced: Mutex::default(),
             delivered_bytes: AtomicU64::new(0),
         })
@@ -145,11 +143,6 @@ impl Transfers {
     /// The number of running transfers.
     pub(crate) fn count(&self) -> usize {
         self.running.lock().expect("not poisoned").len()
-    }
-
-    /// The number of acknowledgments that have reported progress.
-    pub fn news(&self) -> u64 {
-        self.news.load(Ordering::Relaxed)
     }
 
     /// The receivers that have reported progress since the last call.
@@ -402,7 +395,6 @@ impl Sender {
             self.heard = now;
             let delivered = self.window.delivered_bytes() - delivered_before;
             self.transfers.delivered_bytes.fetch_add(delivered, Ordering::Relaxed);
-            self.transfers.news.fetch_add(1, Ordering::Relaxed);
             self.transfers.advanced.lock().expect("not poisoned").insert(self.to);
         }
         mutant!(self.context.config.mutants, SnapshotIgnoresRoute =>

@@ -139,7 +139,7 @@ impl DiskFull {
     fn missing_copies(&self, raft: &Raft, decided: Index) -> u64 {
         let others = raft.progress().map(|(_, progress)| progress.matched);
         let behind = others.chain([raft.persisted()]).filter(|matched| *matched <= decided);
-        behind.map(|matched| matched.0).sum::<u64>().wrapping_add(self.transfers.news())
+        behind.map(|matched| matched.0).sum::<u64>().wrapping_add(self.transfers.delivered_bytes())
     }
 
     /// Whether there is a leader and, if it is this member, whether it is in contact with a quorum.

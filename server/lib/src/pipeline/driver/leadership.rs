@@ -9,6 +9,7 @@ use tokio::sync::oneshot;
 
 use super::Driver;
 use super::handover::{Action, Moment, SLOW_FOR};
+use crate::consensus::soft_state::DiskTimes;
 use crate::error::RequestError;
 use crate::leader::transfer;
 use crate::pipeline::parking::Parked;
@@ -25,8 +26,8 @@ impl Driver {
         let now = self.context.now();
         let disk_delay = self.writes.delay(now, SLOW_FOR / 2);
         let disk_wait = self.writes.waited(now);
-        self.consensus.publish_disk_delay(self.writes.delay(now, Duration::MAX));
-        self.consensus.publish_disk_stall(self.writes.stall(now, SLOW_FOR));
+        let times = DiskTimes { delay: self.writes.delay(now, Duration::MAX), stall: self.writes.stall(now, SLOW_FOR) };
+        self.consensus.publish_disk_times(times);
         self.raft.set_candidacy(self.handover.candidacy(&self.raft));
         let moment = Moment { raft: &self.raft, contacts: self.roster.contacts(), now, disk_delay, disk_wait };
         match self.handover.tick(moment) {

@@ -119,40 +119,53 @@ fn if_recent((duration, ended): (Duration, Duration), now: Duration, recently: D
 
 #[cfg(test)]
 mod tests {
+    use std::ops::Range;
+
     use evenkeel_raft::{Entry, Index, Payload, Term};
 
     use super::*;
 
+    fn ms(millis: u64) -> Duration {
+        Duration::from_millis(millis)
+    }
+
+    struct Disk {
+        writes: PendingWrites,
+        persisted: watch::Sender<WriteSeq>,
+    }
+
+    impl Disk {
+        fn new() -> Disk {
+            let persisted = watch::Sender::new(WriteSeq(0));
+            Disk { writes: PendingWrites::new(persisted.subscribe()), persisted }
+        }
+
+        /// Completes a write of so many `entries`, which lasts for `time` in milliseconds.
+        fn write(&mut self, entries: usize, time: &Range<u64>) {
+            let seq = WriteSeq(self.persisted.borrow().0 + 1);
+            let entries = vec![Entry { term: Term(1), index: Index(1), payload: Payload::Data([1].into()) }; entries];
+            let write = Write { seq, hard_state: None, snapshot: None, entries, messages: Vec::new() };
+            self.writes.submit(&write, || ms(time.start));
+            self.persisted.send_replace(seq);
+            assert_eq!(self.writes.take_completed(|| ms(time.end)), Some(seq));
+        }
+    }
+
     #[test]
     fn only_a_write_with_entries_measures_the_disk() {
-        let (persist, persisted) = watch::channel(WriteSeq(0));
-        let mut writes = PendingWrites::new(persisted);
-        let entry = Entry { term: Term(1), index: Index(1), payload: Payload::Data([1].into()) };
-        let ms = Duration::from_millis;
-        let cases = [(vec![entry.clone()], 0..800, 800), (vec![], 800..801, 800), (vec![entry], 900..905, 5)];
-        for (seq, (entries, time, delay)) in (1..).map(WriteSeq).zip(cases) {
-            let write = Write { seq, hard_state: None, snapshot: None, entries, messages: Vec::new() };
-            writes.submit(&write, || ms(time.start));
-            persist.send_replace(seq);
-            assert_eq!(writes.take_completed(|| ms(time.end)), Some(seq));
-            assert_eq!(writes.delay(ms(time.end), ms(1_000)), ms(delay));
+        let mut disk = Disk::new();
+        for (entries, time, delay) in [(1, 0..800, 800), (0, 800..801, 800), (1, 900..905, 5)] {
+            disk.write(entries, &time);
+            assert_eq!(disk.writes.delay(ms(time.end), ms(1_000)), ms(delay));
         }
     }
 
     #[test]
     fn a_stall_outlasts_the_fast_writes_after_it_for_a_limited_time() {
-        let (persist, persisted) = watch::channel(WriteSeq(0));
-        let mut writes = PendingWrites::new(persisted);
-        let entry = Entry { term: Term(1), index: Index(1), payload: Payload::Data([1].into()) };
-        let ms = Duration::from_millis;
-        let cases = [(0..900, 0), (1_000..4_000, 3_000), (8_000..8_005, 3_000), (9_000..9_005, 0)];
-        for (seq, (time, stall)) in (1..).map(WriteSeq).zip(cases) {
-            let entries = vec![entry.clone()];
-            let write = Write { seq, hard_state: None, snapshot: None, entries, messages: Vec::new() };
-            writes.submit(&write, || ms(time.start));
-            persist.send_replace(seq);
-            writes.take_completed(|| ms(time.end));
-            assert_eq!(writes.stall(ms(time.end), ms(5_000)), ms(stall));
+        let mut disk = Disk::new();
+        for (time, stall) in [(0..900, 0), (1_000..4_000, 3_000), (8_000..8_005, 3_000), (9_000..9_005, 0)] {
+            disk.write(1, &time);
+            assert_eq!(disk.writes.stall(ms(time.end), ms(5_000)), ms(stall));
         }
     }
 }

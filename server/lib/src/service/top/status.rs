@@ -55,7 +55,7 @@ impl TopService {
         let state = self.shared.state();
         let end = self.start();
         let disk = match end.syncs - start.syncs {
-            0 => self.consensus.disk_delay(),
+            0 => self.consensus.disk_times().delay,
             syncs => Duration::from_secs_f64((end.sync_seconds - start.sync_seconds).max(0.0) / syncs as f64),
         };
         MemberStatus {

@@ -126,7 +126,7 @@ impl Lag {
     }
 
     /// Lets the next timely entry end the lag, however long the current measurement takes.
-    pub(super) fn waive_recovery(&mut self) {
+    pub(super) fn skip_recovery_time(&mut self) {
         if let Some(measurement) = &mut self.measurement {
             measurement.needs_recovery = false;
         }

@@ -85,7 +85,7 @@ impl Unserved {
     /// Called at each tick at which a follower's responses to heartbeats are overdue. It may be down, or cut off from all members.
     pub(super) fn note_silence(&mut self, id: NodeId) {
         if let Some(follower) = self.followers.get_mut(&id) {
-            follower.lag.waive_recovery();
+            follower.lag.skip_recovery_time();
         }
     }
 
@@ -96,7 +96,7 @@ impl Unserved {
         }
         let backlog = Backlog { matched: raft.committed(), last: raft.last_index() };
         // Repeated outages of all links must not end the grace period, because leaders would then hand over in turn.
-        self.commits.waive_recovery();
+        self.commits.skip_recovery_time();
         self.commits.tick(tick, allowed, backlog, || lag::backlog_bytes(raft, backlog.matched));
         self.commits.delay().is_some()
     }
