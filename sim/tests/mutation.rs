@@ -138,14 +138,14 @@ const CASES: &[MutationCase] = &[
         Replace(&[("[cluster]\n", "[cluster]\npre_vote = false\n")]),
         "nobody else is elected",
     )
-    .seeds(1..2)
+    .seeds(2..3)
     .cell("seems=mended"),
     case(
         "resets-and-slow-networks",
         Replace(&[("[cluster]\n", "[cluster]\ncheck_quorum = false\n")]),
         "nobody else is elected",
     )
-    .seeds(34..35)
+    .seeds(7..8)
     .controls(30..40)
     .cell("seems=gone"),
     case("store-is-full", Replace(&[("quota = \"200KiB\"", "quota = \"0B\"")]), "undecided"),

@@ -17,14 +17,14 @@ macro_rules! after_known_bugs { ($($rest:tt)*) => { crate::row::mutant_table! {
         scenario("everything-else", "ledger"), scenario("outages/power-blip", "ledger");
     CommitOldTerm = 3, "commit-old-term", known("Raft, figure 8"),
         "a leader commits entries of earlier terms by counting replicas",
-        gate(3, "raft"), scenario("leaders-come-and-go", "raft"), scenario("everything-at-once", "raft").seed(2);
+        gate(3, "raft"), scenario("leaders-come-and-go", "raft"), scenario("everything-at-once", "raft").seed(3);
     ReadIndexReuse = 4, "readindex-reuse", adapted("etcd 20418",
             "numbered rounds confirm reads, not request contexts, so the mutant counts an earlier round"),
         "responses to a heartbeat round that started before a read are used to confirm that read",
         gate(0, "read-quorum"), scenario("old-rounds-confirm-nothing", "linearizable");
     ReadIndexNoTermCommit = 5, "readindex-no-term-commit", known("etcd 7331"),
         "a leader serves reads before it has committed an entry of its own term",
-        gate(24, "linearizable"), scenario("everything-at-once", "linearizable").seed(6).controls(10..20);
+        gate(24, "linearizable"), scenario("everything-at-once", "linearizable").seed(62).controls(10..20);
     ConfChangeUnapplied = 6, "confchange-unapplied", adapted("etcd 12133, Ongaro 2015",
             "a change takes effect when it is appended, so campaigning with an unapplied change is harmless"),
         "a leader changes the membership before a commit in its own term, or while another change is in progress",
@@ -71,7 +71,7 @@ macro_rules! after_known_bugs { ($($rest:tt)*) => { crate::row::mutant_table! {
         gate(0, "raft"), scenario("everything-at-once", "ledger");
     AsyncAppendAba = 8, "async-append-aba", known("etcd raft 897e1cf"),
         "a completed disk write marks entries as durable although they were truncated in the meantime",
-        gate(50, "panic"), scenario("everything-at-once", "panic").seed(128).controls(120..130);
+        gate(50, "panic"), scenario("everything-at-once", "panic").seed(2).controls(120..130);
     PreVoteTermEcho = 9, "prevote-term-echo", known("etcd raft d4471b2"),
         "a granted pre-vote contains the voter's own term",
         gate(1, "availability"), scenario("everything-at-once", "availability");

@@ -131,8 +131,8 @@ before_fixes! {
         scenario("backup-among-faults", "backup");
     ReadWithoutConfirm = 2, "read-without-confirm", Own,
         "a leader serves reads without confirming its leadership",
-        scenario("stale-leader-reads", "linearizable").seed(22).controls(20..30),
-        scenario("everything-at-once", "linearizable").seed(3),
+        scenario("stale-leader-reads", "linearizable").seed(23).controls(20..30),
+        scenario("everything-at-once", "linearizable").seed(1),
         scenario("outages/forty-three-seconds", "linearizable").seed(3);
     LearnerCounts = 37, "learner-counts", Own,
         "a learner counts as a voter when entries are committed",
@@ -190,7 +190,7 @@ before_fixes! {
         gate(152, "single fault: one snapshot is enough"), scenario("snapshot-under-compaction", "availability");
     SnapshotStoredAnew = 17, "snapshot-values-stored-twice", Own,
         "values from an interrupted Raft snapshot are stored again when the next snapshot contains them",
-        scenario("half-snapshots-are-stored-once", "disk use is bounded");
+        scenario("half-snapshots-are-stored-once", "disk use is bounded").seed(1);
     VersionWithoutAll = 18, "version-without-all", Own,
         "the cluster version rises although some members have not responded",
         scenario("snapshot-crosses-versions", "no version without all").seed(1);
@@ -207,7 +207,7 @@ before_fixes! {
         gate(3, "resources"), scenario("half-dead-segments", "disk use is bounded");
     CollectorSleepsOnGarbage = 224, "collector-sleeps-on-garbage", Own,
         "after a scan that found nothing worth moving, garbage collection pauses for minutes, however much garbage arrives",
-        scenario("snapshots-leave-nothing-behind", "disk use is bounded").seed(4);
+        scenario("snapshots-leave-nothing-behind", "disk use is bounded").seed(9);
     LeaderStaysForOneReceiver = 225, "leader-stays-for-one-receiver", Own,
         "a leader that cannot commit stays as long as any one voter receives its entries",
         scenario("entries-reach-a-minority", "writes resume");
@@ -254,7 +254,7 @@ before_fixes! {
         scenario("lease-storm", "lease"), scenario("outages/network-gone-everywhere", "lease");
     LeaseByWallClock = 26, "lease-by-wall-clock", Own,
         "lease deadlines use the wall clock",
-        scenario("clock-drift-and-jumps", "lease"), scenario("outages/leap-second", "lease");
+        scenario("clock-drift-and-jumps", "lease"), scenario("outages/leap-second", "lease").seed(1);
     RenewalKeepsRemaining = 58, "renewal-keeps-remaining", Own,
         "a keep-alive does not clear the checkpointed remaining TTL, so the next leader expires the lease too early",
         scenario("lease-time-survives-leaders", "lease");
@@ -281,7 +281,7 @@ before_fixes! {
         scenario("killed-leader-loses-no-request", "linearizable");
     ParkedForgetsTerm = 35, "parked-forgets-term", Own,
         "a proposal that is valid in only one term waits for a leadership transfer and is sent to the next leader",
-        scenario("revocation-waits-for-transfer", "lease").seed(3).controls(0..10);
+        scenario("revocation-waits-for-transfer", "lease").seed(12).controls(0..10);
     StaleAuthServes = 73, "stale-auth-serves", Own,
         "a member that cannot apply entries authorizes requests with outdated users and roles",
         scenario("full-disk-misses-auth-enable", "access");
@@ -296,7 +296,7 @@ before_fixes! {
         scenario("follower-disk-rolled-back", "no election").seed(3);
     StaysAfterDroppedAdd = 77, "stays-after-dropped-add", Own,
         "a new member keeps running although the entry that added it was dropped",
-        scenario("addition-is-dropped", "converged").seed(1);
+        scenario("addition-is-dropped", "converged").seed(4);
     RetriedAddKeepsId = 78, "retried-add-keeps-id", Own,
         "the retry of a lost member addition uses the same member ID",
         scenario("addition-is-retried", "converged").seed(9);
@@ -374,10 +374,10 @@ before_fixes! {
         gate(482, "single fault: the leader's backlog is bounded");
     UnreadResponseStays = 101, "unread-response-stays", Own,
         "an unread response keeps its memory while other responses wait for it",
-        scenario("slow-readers", "protocol");
+        scenario("slow-readers", "protocol").seed(4);
     StatusInsideMessage = 102, "status-inside-message", Own,
         "an unread call ends with a status in the middle of a message",
-        scenario("slow-readers", "protocol");
+        scenario("slow-readers", "protocol").seed(1);
     ContradictionForgotten = 103, "contradiction-forgotten", Own,
         "a member whose committed entries the leader lacks starts again as usual",
         gate(8, "recovery"), scenario("recovery-drills", "recovery");
@@ -616,7 +616,7 @@ before_fixes! {
         gate(25, "answers");
     GatewayDropsNextRequest = 180, "gateway-drops-next-request", Own,
         "the JSON gateway drops the bytes that have arrived together with the previous request of a stream",
-        gate(0, "answers"), scenario("gateway-among-faults", "watch");
+        gate(0, "answers"), scenario("gateway-among-faults", "watch").seed(1);
     LeaderApplyUnlimited = 181, "leader-apply-unlimited", Own,
         "a leader keeps proposing requests while its own unapplied entries exceed their limit",
         gate(4, "recovery");
