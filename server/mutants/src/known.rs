@@ -65,7 +65,7 @@ macro_rules! after_known_bugs { ($($rest:tt)*) => { crate::row::mutant_table! {
         gate(33, "lease"), scenario("keep-alive-against-expiry", "lease");
     FutureWatch = 31, "future-watch", known("etcd 20221"),
         "a Raft snapshot lowers the start revision of a watch on a future revision",
-        gate(390, "watch"), scenario("watchers-behind-a-snapshot", "watch");
+        gate(446, "watch"), scenario("watchers-behind-a-snapshot", "watch");
     TruncOnStaleAppend = 7, "trunc-on-stale-append", known("textbook"),
         "a stale append message truncates entries that match it",
         gate(0, "raft"), scenario("everything-at-once", "ledger");

@@ -18,7 +18,7 @@ before_fixes! {
         scenario("users-among-faults", "access");
     WaiterWinsWithoutKey = 117, "waiter-wins-without-key", Own,
         "the Lock and Election services report success to a waiter whose key is gone",
-        gate(115, "locks"), scenario("lock-services", "locks");
+        gate(156, "locks"), scenario("lock-services", "locks");
     ProxyReadsLocally = 118, "proxy-reads-locally", Own,
         "the gRPC proxy forwards a linearizable read as a serializable one",
         gate(58, "linearizable"), scenario("proxy-among-faults", "linearizable");
@@ -317,7 +317,7 @@ before_fixes! {
         gate(236, "access");
     AlarmAllowsGrants = 84, "alarm-allows-grants", Own,
         "leases are granted although the NOSPACE alarm is active",
-        gate(551, "rejections");
+        gate(574, "recovery");
     BacklogTooEarly = 85, "backlog-too-early", Own,
         "writes are rejected with `too many requests` although the backlog is small",
         gate(32, "rejections");
@@ -616,7 +616,7 @@ before_fixes! {
         gate(25, "answers");
     GatewayDropsNextRequest = 180, "gateway-drops-next-request", Own,
         "the JSON gateway drops the bytes that have arrived together with the previous request of a stream",
-        gate(0, "answers"), scenario("gateway-among-faults", "watch").seed(1);
+        gate(0, "watch"), scenario("gateway-among-faults", "watch").seed(1);
     LeaderApplyUnlimited = 181, "leader-apply-unlimited", Own,
         "a leader keeps proposing requests while its own unapplied entries exceed their limit",
         gate(4, "recovery");

@@ -92,7 +92,8 @@ fn lease_expires_during_transfer(run: &mut Run, _: &mut Choices) {
     run.script(Node(2), ms(300.0), [(-0.5, "grant l ttl=2"), (-0.3, "put leased lease=l")].into_iter().chain(renewals));
     let stall = run.step(START, Verb::Stall).with("failpoint", "lease.before_revoke").with("node", Node(1));
     run.add(stall.with("by", ms_range(100.0, 150.0)));
-    let cut = when(EXPIRED, Verb::Cut).with("link", one_way(Others, Node(1))).with("for", ms(700.0));
+    // The transfer begins only after a quorum has confirmed the leader.
+    let cut = when("fp(transfer.begun) on n1", Verb::Cut).with("link", one_way(Others, Node(1))).with("for", ms(700.0));
     run.add(cut.with("match", "raft.vote, raft.append, raft.heartbeat"));
     run.add(when(EXPIRED, Verb::Transfer).with("to", Node(2)));
 }
