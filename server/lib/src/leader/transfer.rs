@@ -60,7 +60,7 @@ impl LeaderTransfer {
     /// Transfers leadership from this member to the voter that `caller` has requested. Resolves when that voter is the leader.
     ///
     /// A transfer has no entry that could be authorized when it is applied, so the leader first makes sure that its users are current.
-    /// A leader whose disk hangs cannot do that, and hands over by itself instead.
+    /// A leader whose disk hangs cannot do that, and transfers leadership automatically instead.
     pub async fn move_leader(&self, caller: &Caller, request: &MoveLeaderRequest) -> Result<(), RequestError> {
         let term = self.consensus.leader_term().ok_or(RequestError::NotLeader)?;
         self.consensus.confirm_leadership(term).await?;
