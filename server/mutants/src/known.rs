@@ -77,7 +77,7 @@ macro_rules! after_known_bugs { ($($rest:tt)*) => { crate::row::mutant_table! {
         gate(1, "availability"), scenario("everything-at-once", "availability");
     FsyncRetry = 51, "fsync-retry", known("PostgreSQL 2018"),
         "a failed fsync is retried, and the successful retry is trusted",
-        gate(6, "ledger"), scenario("handovers-among-faults", "ledger").seed(7),
+        gate(24, "ledger"), scenario("handovers-among-faults", "ledger").seed(7),
         scenario("space-runs-out-among-faults", "ledger").seed(1);
     MidlogAsTorn = 52, "midlog-as-torn", known("FAST 2018"),
         "corruption in the middle of the WAL is truncated like a torn write",

@@ -317,7 +317,7 @@ before_fixes! {
         gate(236, "access");
     AlarmAllowsGrants = 84, "alarm-allows-grants", Own,
         "leases are granted although the NOSPACE alarm is active",
-        gate(574, "recovery");
+        gate(1701, "rejections");
     BacklogTooEarly = 85, "backlog-too-early", Own,
         "writes are rejected with `too many requests` although the backlog is small",
         gate(32, "rejections");

@@ -16,6 +16,9 @@ const ITEM_BYTES: f64 = 256.0;
 const KEY_BYTES: (f64, f64) = (310.0, 16.0);
 /// The number of puts for which there is room beyond the current keys. A transaction has fewer than the minimum.
 const SPARE_PUTS: (f64, f64) = (24.0, 100.0);
+/// The fraction of these runs whose clients often grant leases, and the weight of that operation. An alarm is brief,
+/// and must reject grants as well as puts.
+const FREQUENT_GRANTS: (f64, u64) = (0.5, 3);
 
 /// Lowers the quota in some runs. It always has room for all keys, so that a compaction makes the cluster writable.
 pub(super) fn add(draft: &mut Draft, frame: &Frame, choices: &mut Choices) {
@@ -29,6 +32,10 @@ pub(super) fn add(draft: &mut Draft, frame: &Frame, choices: &mut Choices) {
     draft
         .cluster
         .set("quota", (keys * (item + ITEM_BYTES / 4.0) + spare * (item + ITEM_BYTES / 4.0) + 8.0 * ITEM_BYTES) as u64);
+    // Lease operations include reads, so a group without reads stays as it is.
+    if draft.clients[0].inner("mix", "get").is_some() && choices.chance("quota/grants", FREQUENT_GRANTS.0) {
+        draft.clients[0].set_inner("mix", "lease_any", FREQUENT_GRANTS.1);
+    }
     let operator = Table::step(frame.from_ms, Verb::Disarm);
     draft.steps.insert(0, operator.with("compact", true).with("keep_watching", true));
     super::scenario::wait_for_operator(draft, CLEAR_MS);
