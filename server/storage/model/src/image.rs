@@ -122,9 +122,9 @@ impl Image {
 
 /// True when every byte is zero. Members fill whole segments with zeros before they write to them.
 pub(super) fn all_zero(bytes: &[u8]) -> bool {
-    // There is no early exit within a chunk, so the compiler can vectorize the comparison.
-    let (chunks, rest) = bytes.as_chunks::<64>();
-    chunks.iter().all(|chunk| chunk.iter().fold(0, |any, byte| any | byte) == 0) && rest.iter().all(|byte| *byte == 0)
+    // A comparison of slices calls `memcmp`, which is fast in an unoptimized build too.
+    static ZEROS: [u8; 4096] = [0; _];
+    bytes.chunks(ZEROS.len()).all(|chunk| *chunk == ZEROS[..chunk.len()])
 }
 
 /// Splits `len` bytes at `offset` at page boundaries. Yields the page number, the range in the page and the range in
