@@ -5,6 +5,8 @@
 use std::fs;
 use std::process::Command;
 
+use evenkeel_sim::os::rotation::is_rotating;
+
 /// This is a single test, because a binary that is being copied cannot be executed if another thread forks meanwhile.
 #[test]
 fn an_installed_simulator_has_its_scenarios_inside() {
@@ -26,8 +28,9 @@ fn an_installed_simulator_has_its_scenarios_inside() {
     says("run steady-load --seed 1", 0, "steady-load");
     says("run scenarios/outages/leap-second.toml --seed 1", 0, "leap-second");
     says("check-determinism steady-load --seed 1", 0, "same");
-    // Other tests replay the same files from the checkout.
-    if evenkeel_sim::os::rotation::is_due(0) {
+    says("replay scenarios/regressions/ack-before-fsync.toml", 0, "passes without the mutant");
+    // In CI, `scripts/check-quick` has just replayed the same files from the checkout.
+    if !is_rotating() {
         says("replay scenarios/regressions", 0, "have the expected outcome");
     }
     says("run stedy-load", 2, "did you mean scenarios/steady-load.toml?");

@@ -45,14 +45,13 @@ fn shrunk(folder: &Path, bug: &str) -> PathBuf {
     repro
 }
 
+/// `scripts/check-quick` replays all files, and requires that each has the outcome that it records.
 #[test]
-fn every_regression_has_its_recorded_outcome_and_passes_without_its_mutant() {
-    let output = sim(&["replay", scenarios().join("regressions").to_str().expect("a plain path")]);
-    assert_eq!(output.status.code(), Some(0), "{}", told(&output));
-    // A repro file without a mutant records a real bug, which must be fixed.
-    let text = told(&output);
-    let odd = text.lines().find(|line| line.contains("no mutant") && !line.contains("passes (fixed)"));
-    assert_eq!(odd, None, "{text}");
+fn a_regression_without_a_mutant_records_a_bug_that_is_fixed() {
+    for (name, repro) in saved_repros() {
+        let has_mutant = repro.run.scenario.contains("\nmutants = [\"");
+        assert!(has_mutant || repro.today == Today::Passes, "{name} records a bug that is not fixed");
+    }
 }
 
 /// Returns the saved repro files with their names.

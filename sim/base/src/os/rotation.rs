@@ -4,8 +4,16 @@
 
 const PARTS: u64 = 4;
 
+fn turn() -> Option<u64> {
+    std::env::var("EVENKEEL_TURN").ok()?.parse().ok()
+}
+
+/// Returns whether only a part of the cases is to run.
+pub fn is_rotating() -> bool {
+    turn().is_some()
+}
+
 /// Returns whether the case or seed with this number is to run.
 pub fn is_due(number: u64) -> bool {
-    let turn = std::env::var("EVENKEEL_TURN").ok().and_then(|turn| turn.parse::<u64>().ok());
-    turn.is_none_or(|turn| number % PARTS == turn % PARTS)
+    turn().is_none_or(|turn| number % PARTS == turn % PARTS)
 }
