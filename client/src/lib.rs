@@ -4,7 +4,7 @@
 //! the resumption of watches. `balancer/` chooses a member, and `link/` implements one connection. I/O goes through a
 //! [`Connector`], time comes from tokio and randomness from a seed, so the same code runs in the simulator.
 //!
-#![doc = include_str!("../../docs/client.md")]
+#![cfg_attr(any(doc, doctest), doc = include_str!("../../docs/client.md"))]
 
 mod address;
 mod api;
