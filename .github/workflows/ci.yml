@@ -48,8 +48,8 @@ jobs:
         with:
           # See scripts/build-cache.
           path: ~/.cache/evenkeel
-          key: dependencies-${{ hashFiles('Cargo.lock', '**/Cargo.toml') }}
-          restore-keys: dependencies-
+          key: build-${{ github.sha }}
+          restore-keys: build-
       - run: .ci/run
       - if: failure()
         uses: actions/upload-artifact@v4
