@@ -1,9 +1,9 @@
-//! Tests of the version and downgrade API on a single member. The expected texts are etcd 3.7.3's responses to the same
-//! requests.
+//! Tests of the Maintenance service on a single member. The expected texts are etcd 3.7.3's responses to the same requests.
 
 use std::time::Duration;
 
-use evenkeel_auth::Caller;
+use evenkeel_auth::{Caller, Proof};
+use evenkeel_proto::etcdserverpb::auth_server::Auth;
 use evenkeel_proto::etcdserverpb::kv_server::Kv;
 use tonic::Code;
 
@@ -155,5 +155,28 @@ async fn a_defragmentation_ends_although_a_pin_keeps_a_segment() {
         }
     };
     tokio::time::timeout(TIMEOUT, freed).await.expect("the segment is freed");
+    rig.stop();
+}
+
+/// The gate admits every caller until the member has applied the first user, so this test calls what follows the gate.
+#[tokio::test]
+async fn a_leadership_transfer_is_authorized_again_with_the_current_users() {
+    let rig = Rig::start().await;
+    let request = pb::MoveLeaderRequest { target_id: rig.context.ids.member };
+    let transfer = async |caller| rig.services.maintenance.transfer.move_leader(&caller, &request).await;
+    let user = |name: &str| Caller::User(name.into(), Proof::Certificate);
+    assert_eq!(transfer(Caller::Nobody).await, Ok(()));
+
+    let auth = &rig.services.auth;
+    let options = Some(evenkeel_proto::authpb::UserAddOptions { no_password: true });
+    let root = pb::AuthUserAddRequest { name: "root".into(), options, ..Default::default() };
+    auth.user_add(Request::new(root)).await.unwrap();
+    let grant = pb::AuthUserGrantRoleRequest { user: "root".into(), role: "root".into() };
+    auth.user_grant_role(Request::new(grant)).await.unwrap();
+    auth.auth_enable(Request::new(pb::AuthEnableRequest {})).await.unwrap();
+
+    assert_eq!(transfer(Caller::Nobody).await, Err(RequestError::UserEmpty));
+    assert_eq!(transfer(user("guest")).await, Err(RequestError::PermissionDenied));
+    assert_eq!(transfer(user("root")).await, Ok(()));
     rig.stop();
 }
