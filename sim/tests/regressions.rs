@@ -6,6 +6,7 @@
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
+use evenkeel_scenario::Scenario;
 use evenkeel_sim::catalog::mutants::{CATALOG, Origin};
 use evenkeel_sim::runner::repro_file::{Repro, Today};
 
@@ -49,7 +50,7 @@ fn shrunk(folder: &Path, bug: &str) -> PathBuf {
 #[test]
 fn a_regression_without_a_mutant_records_a_bug_that_is_fixed() {
     for (name, repro) in saved_repros() {
-        let has_mutant = repro.run.scenario.contains("\nmutants = [\"");
+        let has_mutant = !mutants(&repro).is_empty();
         assert!(has_mutant || repro.today == Today::Passes, "{name} records a bug that is not fixed");
     }
 }
@@ -65,8 +66,10 @@ fn saved_repros() -> Vec<(String, Repro)> {
     paths.filter(|path| path.extension().is_some_and(|extension| extension == "toml")).map(read).collect()
 }
 
-fn enables(repro: &Repro, mutant: &str) -> bool {
-    repro.run.scenario.contains(&format!("\nmutants = [\"{mutant}\"]\n"))
+/// Returns the names of the mutants that a repro file enables.
+fn mutants(repro: &Repro) -> Vec<String> {
+    let scenario = Scenario::parse(&repro.run.scenario, "repro").expect("a valid scenario");
+    scenario.cluster.mutants.0.into_iter().map(|mutant| mutant.name).collect()
 }
 
 #[test]
@@ -76,15 +79,16 @@ fn every_kept_repro_is_listed_and_each_bug_of_ours_explained() {
         assert!(readme.contains(&format!("]({name}.toml) |")), "{name} has no row");
         // A file that is named after its mutant is described by the table of mutants.
         let text = std::fs::read_to_string(scenarios().join(format!("regressions/{name}.toml"))).expect("the repro");
-        assert!(enables(&repro, &name) || text.starts_with("# "), "{name} does not begin with a comment");
+        assert!(mutants(&repro) == [name.as_str()] || text.starts_with("# "), "{name} does not begin with a comment");
     }
 }
 
 #[test]
 fn a_mutant_without_a_gate_or_a_scenario_has_a_repro_file() {
-    let repros = saved_repros();
+    let failing = saved_repros().into_iter().filter(|(_, repro)| repro.today == Today::Fails);
+    let reproduced: Vec<_> = failing.map(|(_, repro)| mutants(&repro)).collect();
     for info in CATALOG.iter().filter(|info| matches!(info.origin, Origin::Own)) {
-        let has_repro = repros.iter().any(|(_, repro)| repro.today == Today::Fails && enables(repro, info.name));
+        let has_repro = reproduced.iter().any(|mutants| *mutants == [info.name]);
         let is_tested = info.gate.is_some()
             || info.model.is_some()
             || info.test.is_some()
