@@ -29,7 +29,7 @@ fn an_installed_simulator_has_its_scenarios_inside() {
     says("run scenarios/outages/leap-second.toml --seed 1", 0, "leap-second");
     says("check-determinism steady-load --seed 1", 0, "same");
     says("replay scenarios/regressions/ack-before-fsync.toml", 0, "passes without the mutant");
-    // In CI, `scripts/check-quick` has just replayed the same files from the checkout.
+    // In CI, `scripts/check` replays the same files from the checkout.
     if !is_rotating() {
         says("replay scenarios/regressions", 0, "have the expected outcome");
     }

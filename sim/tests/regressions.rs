@@ -46,7 +46,7 @@ fn shrunk(folder: &Path, bug: &str) -> PathBuf {
     repro
 }
 
-/// `scripts/check-quick` replays all files, and requires that each has the outcome that it records.
+/// `scripts/check` replays all files, and requires that each has the outcome that it records.
 #[test]
 fn a_regression_without_a_mutant_records_a_bug_that_is_fixed() {
     for (name, repro) in saved_repros() {
