@@ -176,7 +176,7 @@ async fn a_leadership_transfer_is_authorized_again_with_the_current_users() {
     auth.auth_enable(Request::new(pb::AuthEnableRequest {})).await.unwrap();
 
     assert_eq!(transfer(Caller::Nobody).await, Err(RequestError::UserEmpty));
-    assert_eq!(transfer(user("guest")).await, Err(RequestError::PermissionDenied));
+    assert_eq!(transfer(user("guest")).await, Err(RequestError::UserNotFound));
     assert_eq!(transfer(user("root")).await, Ok(()));
     rig.stop();
 }
