@@ -43,7 +43,7 @@ impl<T> Future for PollOnWake<T> {
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<T> {
         let is_silent = |wake_flag: &WakeFlag| {
-            !wake_flag.has_rung.load(Ordering::Acquire) && wake_flag.waiter.will_wake(cx.waker())
+            !wake_flag.has_rung.load(Ordering::Acquire) && wake_flag.waiter.data() == cx.waker().data()
         };
         if self.wake_flag.as_deref().is_some_and(is_silent) {
             return Poll::Pending;

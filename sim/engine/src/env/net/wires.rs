@@ -243,7 +243,7 @@ impl Connections {
         let now = self.time.now();
         let socket = &mut held(&mut self.wires, id, side)?.sockets[side as usize];
         let read = if now < socket.incoming.next_due() {
-            if !socket.reader.as_ref().is_some_and(|(known, alarm)| now < *alarm && known.will_wake(waker)) {
+            if !socket.reader.as_ref().is_some_and(|(known, alarm)| now < *alarm && known.data() == waker.data()) {
                 socket.reader = Some((waker.clone(), NEVER));
             }
             Poll::Pending

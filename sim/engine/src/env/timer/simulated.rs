@@ -61,7 +61,7 @@ impl Future for Alarm {
         if self.sleep.is_elapsed() {
             return Poll::Ready(());
         }
-        if self.waker.as_ref().is_some_and(|waker| waker.will_wake(cx.waker())) {
+        if self.waker.as_ref().is_some_and(|waker| waker.data() == cx.waker().data()) {
             return Poll::Pending;
         }
         self.waker = Some(cx.waker().clone());
