@@ -55,6 +55,26 @@ async fn waiters_win_in_order_and_one_whose_lease_ends_is_told_at_once() {
 }
 
 #[tokio::test]
+async fn only_a_waiter_that_requires_a_leader_fails_when_the_leader_is_lost() {
+    let cluster = Cluster::serving(3);
+    let rpc = Rpc::to(&cluster.nodes[0].endpoint);
+    grant(&rpc, 1..=3).await;
+    rpc.ok("Lock/Lock", "name: 'q' lease: 1").await;
+    let plain = waits(&rpc, &rpc, "Lock/Lock", 2).await;
+    let requiring = waits(&rpc.with("hasleader", "true"), &rpc, "Lock/Lock", 3).await;
+    until("both calls wait", async || watchers(&cluster) == 4.0).await;
+
+    cluster.nodes[1..].iter().for_each(|node| node.pause());
+    assert_eq!(requiring.await.unwrap().unwrap_err(), "Unavailable: etcdserver: no leader");
+    assert!(!plain.is_finished());
+    cluster.nodes[1..].iter().for_each(|node| node.resume());
+
+    until("the lock is released", async || rpc.call("Lock/Unlock", "key: 'q/1'").await.is_ok()).await;
+    assert!(plain.await.unwrap().unwrap().contains("q/2"));
+    until("the failed call has left the queue", async || !has_key(&rpc, "q/3").await).await;
+}
+
+#[tokio::test]
 async fn the_cleanup_of_an_abandoned_call_does_not_delete_the_key_of_its_retry() {
     let cluster = Cluster::serving(3);
     let rpcs = Vec::from_iter(cluster.endpoints().iter().map(|url| Rpc::to(url)));
